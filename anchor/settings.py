@@ -13,42 +13,15 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
+from anchor.conventions.protocols import (
+    NEWEST_PROTOCOL,
+)
+
 if TYPE_CHECKING:
     from pathlib import Path
 
 VERSION = "0.7.0"
 
-# Peer protocol versions. This release supports all of them, and a cluster uses the newest one that
-# all its members support (anchor.node.membership.protocol_version).
-# 1. The initial protocol.
-# 2. Members report when their disk is full.
-# 3. Sessions and the features built on them.
-# 4. Revisions, transactions and MVCC history.
-# 5. Data directory format 2, which older releases reject (anchor.storage.formats). An election
-#    gives leases a limited grace period (anchor.fsm.apply.context), and the leader reports the
-#    result of renewals (anchor.node.requests.renewals). Users can have the compaction permission.
-#    The digest of the state uses SHA-256 (anchor.fsm.apply.batch).
-# 6. Directory format 3. Nodes without --secure obey ``auth enable`` (anchor.security.users), and
-#    all nodes obey activated alarms (anchor.node.diskspace.alarms).
-# 7. Directory format 4. ETags and session numbers are not reused after a restore
-#    (anchor.backup.new_history). Leases are never evicted (anchor.fsm.apply.session_limit). Users
-#    have an identity besides their name, names may contain punctuation, and tokens may have an
-#    expiry and a label (anchor.security.users).
-#    Large values are stored once (anchor.fsm.bodies).
-#    XXH3 hashes large entries (anchor.fsm.apply.batch) and the files of snapshots.
-OLDEST_PROTOCOL = 1
-HISTORY_PROTOCOL = 4
-COMPACTION_PERMISSION_PROTOCOL = 5
-ARCHIVE_PROTOCOL = 5
-AUTH_AND_ALARMS_PROTOCOL = 6
-UNIQUE_IDS_PROTOCOL = 7
-PROTECTED_LEASES_PROTOCOL = 7
-ANY_NAME_PROTOCOL = 7
-TOKEN_DETAILS_PROTOCOL = 7
-LOGIN_RULES_PROTOCOL = 7
-FAST_DIGEST_PROTOCOL = 7
-SHARED_VALUES_PROTOCOL = 7
-NEWEST_PROTOCOL = 7
 
 S3_SCHEME = "s3://"
 

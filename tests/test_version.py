@@ -4,7 +4,8 @@ import re
 
 import yaml
 
-from anchor.settings import NEWEST_PROTOCOL, VERSION
+from anchor.conventions.protocols import NEWEST_PROTOCOL
+from anchor.settings import VERSION
 from tests.docs.pages import ROOT
 
 

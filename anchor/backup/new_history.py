@@ -18,6 +18,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.conventions.revisions import is_long
 from anchor.fsm import (
     BumpRevision,
@@ -31,7 +32,6 @@ from anchor.fsm.commands import NUMBER_BYTES
 from anchor.fsm.listing import list_locks
 from anchor.fsm.mvcc.revision_bump import revision_after_restore
 from anchor.raft import Entry, EntryKind
-from anchor.settings import HISTORY_PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

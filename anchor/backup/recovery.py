@@ -48,9 +48,10 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from anchor.backup.new_history import Inherited, inherited_from, new_cluster_entries
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member
-from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL, join_address, split_address
+from anchor.settings import LOCK_FILE, join_address, split_address
 from anchor.storage import inspection
 from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, DataDirectory, generation_path
 from anchor.storage.directory_lock import DirectoryLock, check_owner

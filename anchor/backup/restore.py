@@ -19,12 +19,13 @@ from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupError
 from anchor.backup.new_history import Inherited, inherited_from, new_cluster_entries
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import (
     FsmError,
     StateMachine,
 )
 from anchor.raft import Configuration, HardState, Member, SnapshotMetadata
-from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL
+from anchor.settings import LOCK_FILE
 from anchor.storage import inspection
 from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, STATE, DataDirectory, generation_path
 from anchor.storage.directory_lock import FILE_SYSTEM_ENTRIES, DirectoryLock, check_owner

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
 from anchor.security.names import CA_KEY_FILE
 from anchor.security.token_review import describe_token, expiring_tokens, untrusted_tokens
 from anchor.security.users import AUTH_ENABLED, Accounts
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.system import fsync
 
 if TYPE_CHECKING:

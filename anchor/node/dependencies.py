@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from anchor.backup.scheduled.host import BackupOptions, Host
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import Compact
 from anchor.node.sync import Signal
 from anchor.security.witness_location import WitnessCredentials
-from anchor.settings import NEWEST_PROTOCOL
 
 NO_COMPACTION = Compact()
 NO_BACKUPS = BackupOptions()

@@ -17,23 +17,23 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.conventions.client_limits import client_name
-from anchor.event_loop.request_trace import client_address
-from anchor.fsm import Compact, encode_command
-from anchor.node.consistency import Consistency
-from anchor.node.reads.session_keys import SessionKeys
-from anchor.node.requests.request import BlockingCalls
-from anchor.replica.leader_clock import SESSIONS_PROTOCOL
-from anchor.security.access_policy import current_caller
-from anchor.settings import (
+from anchor.conventions.protocols import (
     ANY_NAME_PROTOCOL,
     AUTH_AND_ALARMS_PROTOCOL,
     COMPACTION_PERMISSION_PROTOCOL,
     HISTORY_PROTOCOL,
     LOGIN_RULES_PROTOCOL,
     PROTECTED_LEASES_PROTOCOL,
+    SESSIONS_PROTOCOL,
     TOKEN_DETAILS_PROTOCOL,
     UNIQUE_IDS_PROTOCOL,
 )
+from anchor.event_loop.request_trace import client_address
+from anchor.fsm import Compact, encode_command
+from anchor.node.consistency import Consistency
+from anchor.node.reads.session_keys import SessionKeys
+from anchor.node.requests.request import BlockingCalls
+from anchor.security.access_policy import current_caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

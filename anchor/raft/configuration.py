@@ -10,13 +10,13 @@ import json
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import WITNESS_PROTOCOL
 from anchor.raft.errors import InvalidConfiguration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
 
 FORMAT_VERSION = 1
-WITNESS_PROTOCOL = 5  # the first version whose configurations can have a witness
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import NO_SPACE_PROTOCOL
 from anchor.raft.configuration import Configuration
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.errors import InvalidMessage, LogError
@@ -20,8 +21,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.raft.raft import Raft
-
-NO_SPACE_PROTOCOL = 2  # the first version whose responses can report a full disk
 
 
 class Follower:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
 from anchor.fsm import (
     UNIQUE_ETAGS_SUFFIX,
     Compact,
@@ -22,7 +23,6 @@ from anchor.fsm import (
 from anchor.fsm.apply.history import MAX_TRIMMED_BYTES
 from anchor.fsm.mvcc.revision_bump import may_be_restored, revision_after_restore
 from anchor.raft import FreeSpace, Role
-from anchor.settings import HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Callable

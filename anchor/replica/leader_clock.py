@@ -19,6 +19,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import (
+    ATTRIBUTION_PROTOCOL,
+    LIMITED_GRACE_PROTOCOL,
+    SESSIONS_PROTOCOL,
+)
 from anchor.fsm import EXPIRY_INTERVAL_MS, LIMITS_GRACE_SUFFIX, clock_suffix, wall_suffix
 from anchor.fsm.mvcc.records import MAX_ADVANCE_US
 from anchor.raft import Role
@@ -28,9 +33,6 @@ if TYPE_CHECKING:
 
     from anchor.fsm import StateMachine
     from anchor.raft import Raft
-
-SESSIONS_PROTOCOL = 3  # the first in which entries have a time, and commands have conditions
-LIMITED_GRACE_PROTOCOL = 5  # the first in which an election does not restart every TTL
 
 
 class LeaderClock:
@@ -150,8 +152,6 @@ class LeaderClock:
 #
 # The time is written as the host reports it. :mod:`anchor.fsm.mvcc.records` deals with its
 # jumps.
-
-ATTRIBUTION_PROTOCOL = 5  # the first in which batches have a wall-clock time and authors
 
 
 class WallClock:

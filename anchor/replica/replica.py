@@ -19,6 +19,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from anchor.conventions.protocols import FAST_DIGEST_PROTOCOL
 from anchor.fsm import (
     FAST_DIGEST_SUFFIX,
     MIN_FAST_DIGEST_BYTES,
@@ -42,7 +43,6 @@ from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock, WallClock
 from anchor.replica.reads import ReadQueue
 from anchor.replica.writes import Batch, Pending, WriteQueue
-from anchor.settings import FAST_DIGEST_PROTOCOL
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from _thread import RLock  # a native lock, which gevent does not replace
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.raft import Configuration, EntryKind
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.errors import CorruptionError, StorageError, UnsupportedFormatError
 from anchor.storage.log import stable
 

@@ -26,9 +26,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import FAST_DIGEST_PROTOCOL
 from anchor.fsm import read_position
 from anchor.raft import Configuration, SnapshotMetadata
-from anchor.settings import FAST_DIGEST_PROTOCOL
 from anchor.storage.errors import CorruptionError, ForeignDirectoryError, StorageError, translate_os
 from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.snapshot_manifest import (

@@ -6,10 +6,10 @@ import logging
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.conventions.text import counted
 from anchor.http2.grpc_framing import Status
 from anchor.security.names import covers_node
-from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import codec
 
 if TYPE_CHECKING:

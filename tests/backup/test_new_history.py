@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from anchor.backup.new_history import inherited_from, new_cluster_entries
+from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm import Lifetime, Write, session_id
 from anchor.raft import Configuration
-from anchor.settings import HISTORY_PROTOCOL
 from tests.fsm.driver import TOKEN, Driver
 
 

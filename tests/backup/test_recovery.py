@@ -12,9 +12,9 @@ import pytest
 
 from anchor.backup import restore
 from anchor.backup.recovery import examine, recover, validate_members
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import SetAccess, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import CorruptionError, DataDirectory, RocksLog, StorageError
 from anchor.storage.errors import ForeignDirectoryError, LockedError
 from tests.backup.samples import ADDRESSES, follower, three_members

@@ -10,10 +10,10 @@ import pytest
 from anchor.backup import restore as restoring
 from anchor.backup.file_format import BackupError, encode_backup
 from anchor.backup.restore import restore
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import SetAccess, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory, StorageError
 from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.hard_links import TableLinker

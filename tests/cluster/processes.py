@@ -21,8 +21,8 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.raft import Configuration, Member
-from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.forking import ForkedProcess, can_fork
 from tests.ports import free_ports
 from tests.waiting import READY_SECONDS, eventually

@@ -5,7 +5,7 @@ import pytest
 from anchor.backup.continuous.restore_worker import check
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.backup.locations.keys import new_identity
 from tests.cluster.backups.support import (
     archive_of,

@@ -5,8 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.etcd import etcd_pb2 as pb
-from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
 from tests.etcd.logins import PASSWORD, Client, create_watch, enable_auth
 from tests.released.running import restart

@@ -7,8 +7,8 @@ import tarfile
 import pytest
 
 from anchor.cli.options.options import NODE_OPTIONS
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.diagnostics.checks.configuration import ADDED_SETTINGS
-from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
 from tests.diagnostics.doctor.fixing import EXPECTED, apply, doctor, examine, problems_in, wait_for
 from tests.released.versions import RELEASED, SINCE_PROTOCOL_5

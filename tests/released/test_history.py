@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
+from anchor.conventions.protocols import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from tests.etcd.compatibility.clients import normalized_call
 from tests.etcd.compatibility.random_requests import RequestGenerator
 from tests.etcd.servers import Stubs

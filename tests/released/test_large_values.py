@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
+from anchor.conventions.protocols import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from anchor.fsm.bodies import BODY_PREFIX, body_key
-from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from anchor.storage import rocks
 from tests.cluster.backups.support import await_archived
 from tests.cluster.processes import running_cluster

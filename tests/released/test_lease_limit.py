@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
 from tests.released.running import restart
 from tests.released.versions import PROTOCOL_6

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.released.running import run_snapshot, run_subcommand, single_node, start
 from tests.released.versions import RELEASED
 

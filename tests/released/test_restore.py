@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster.backups.abandoning import check_old_waiter_queues_again, save_backup
 from tests.cluster.backups.support import check_watch_fails, write
 from tests.cluster.processes import NodeProcess, bootstrap_single_node

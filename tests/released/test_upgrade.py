@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from anchor.client import Client
-from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
+from anchor.conventions.protocols import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from tests.cluster.counters import COUNTERS, RunResult, counters_on
 from tests.cluster.harness.counter_client import CounterClient
 from tests.cluster.harness.writers import Writers

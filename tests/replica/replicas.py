@@ -6,6 +6,7 @@ import random
 from collections import deque
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import (
     BatchOutcome,
     KeepAlive,
@@ -32,7 +33,6 @@ from anchor.replica.auth_revision import StaleAuthRevisionError, oldest_auth_rev
 from anchor.replica.errors import DiskFull, NodeError, PermissionsChanged
 from anchor.replica.replica import Replica
 from anchor.replica.writes import Batch
-from anchor.settings import NEWEST_PROTOCOL
 from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from anchor.conventions.protocols import FAST_DIGEST_PROTOCOL, HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
 from anchor.fsm import (
     FAST_DIGEST_SUFFIX,
     MIN_FAST_DIGEST_BYTES,
@@ -16,7 +17,6 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply import history
 from anchor.replica import auto_compaction
-from anchor.settings import FAST_DIGEST_PROTOCOL, HISTORY_PROTOCOL, UNIQUE_IDS_PROTOCOL
 from tests.replica.replicas import IDS, WALL_CLOCK_SECONDS, Client, World, converged, put
 
 

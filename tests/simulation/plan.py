@@ -11,9 +11,9 @@ import random
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from anchor.fsm import Compact
 from anchor.replica.replica import KEEP_ALL_HISTORY
-from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
 from tests.simulation.faults import admin, lost_disk, rollback
 from tests.simulation.faults import basic as faults
 from tests.simulation.faults.basic import ANY, FOLLOWER, LEADER, TRIGGERING, Fault

@@ -11,7 +11,7 @@ import random
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.simulation.faults import basic, witness
 from tests.simulation.faults.basic import ANY, FOLLOWER, LEADER, TRIGGERING
 from tests.simulation.faults.triggers import Trigger

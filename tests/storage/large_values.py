@@ -6,9 +6,9 @@ from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import Compact, StateMachine, Write
 from anchor.fsm.bodies import BODY_PREFIX, MIN_SEPARATED_BYTES
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.state import blobs
 from anchor.storage.state.blobs import GarbagePolicy

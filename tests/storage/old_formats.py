@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import (
     FAST_DIGEST_SUFFIX,
     StateMachine,
@@ -23,7 +24,6 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.raft import Entry, EntryKind, HardState
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage.builders import NODE_ID, configuration, copy_at_rest, opened
 

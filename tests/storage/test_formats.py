@@ -8,9 +8,9 @@ import pytest
 
 from anchor.backup.recovery import examine, recover
 from anchor.backup.restore import restore
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.raft import HardState
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import CorruptionError, DataDirectory
 from anchor.storage.errors import UnsupportedFormatError
 from anchor.storage.formats import FORMAT_OF_PROTOCOL

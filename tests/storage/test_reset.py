@@ -2,9 +2,9 @@
 
 from contextlib import closing
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import StateMachine
 from anchor.raft import Configuration, HardState, Member
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory
 from anchor.storage.directory import STATE
 from anchor.storage.log.stable import Identity

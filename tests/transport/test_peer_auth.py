@@ -6,9 +6,9 @@ import logging
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.http2.grpc_framing import Status
 from anchor.raft.configuration import Member
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport.codec import Header
 from anchor.transport.options import LocalMember
 from anchor.transport.peer_auth import (

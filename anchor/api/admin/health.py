@@ -18,10 +18,11 @@ from anchor.api.http.responses import (
     ok,
     send,
 )
+from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION, ETCD_VERSION, health_failure
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Removed, WrongCluster
-from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL, VERSION
+from anchor.settings import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

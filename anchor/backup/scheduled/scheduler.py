@@ -19,8 +19,8 @@ from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemo
 from anchor.backup.scheduled.recipients import Allowance, Keys, needed_keys
 from anchor.backup.scheduled.retention import MAX_CLOCK_SKEW_SECONDS, BackupListing, list_backups
 from anchor.backup.scheduled.task import Task
+from anchor.conventions.protocols import ARCHIVE_PROTOCOL
 from anchor.event_loop import aligned_timers
-from anchor.settings import ARCHIVE_PROTOCOL
 from anchor.storage import DiskFullError
 from anchor.storage.snapshots import STATE
 

@@ -12,6 +12,11 @@ from anchor.backup.file_format import BackupHeader
 from anchor.backup.restore import check_empty, restore_state
 from anchor.cli.terminal.output import table
 from anchor.cli.terminal.progress import Progress
+from anchor.conventions.protocols import (
+    ETCD_SNAPSHOT_PROTOCOL,
+    NEWEST_PROTOCOL,
+    UNIQUE_IDS_PROTOCOL,
+)
 from anchor.conventions.text import counted, printable
 from anchor.etcd.snapshot import embedded, state
 from anchor.etcd.snapshot.bbolt import Database, SnapshotError
@@ -19,7 +24,7 @@ from anchor.etcd.snapshot.reader import SnapshotReader, count_keys, counting_pas
 from anchor.etcd.snapshot.state import map_accounts
 from anchor.fsm.mvcc.revision_bump import revision_after_restore
 from anchor.raft import Configuration, Member
-from anchor.settings import MAX_VALUE_BYTES, NEWEST_PROTOCOL, UNIQUE_IDS_PROTOCOL, Settings
+from anchor.settings import MAX_VALUE_BYTES, Settings
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -28,8 +33,6 @@ if TYPE_CHECKING:
     from anchor.backup.restore import InitialMember
     from anchor.etcd.snapshot.reader import KeyStatistics, Summary
     from anchor.storage.state.database import RocksState
-
-_FIRST_PROTOCOL = 5  # for bcrypt passwords, remaining TTLs and large leases
 
 
 def open_embedded_backup(stream: BinaryIO, *, needs_hash: bool) -> Callable[[int], bytes] | None:
@@ -85,9 +88,9 @@ def restore(
     needs_hash: bool,
 ) -> None:
     """Verify a snapshot, create the data directory from it, and print a report."""
-    if settings.stay_at_protocol < _FIRST_PROTOCOL:
+    if settings.stay_at_protocol < ETCD_SNAPSHOT_PROTOCOL:
         raise SnapshotError(
-            f"an etcd snapshot needs protocol {_FIRST_PROTOCOL}; remove --stay-at-protocol "
+            f"an etcd snapshot needs protocol {ETCD_SNAPSHOT_PROTOCOL}; remove --stay-at-protocol "
             f"{settings.stay_at_protocol}"
         )
     check_empty(settings.directory)  # before the slow verification

@@ -14,14 +14,8 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.value_types import missing_unit_warning
-from anchor.settings import (
-    MAX_VALUE_BYTES_LIMIT,
-    NEWEST_PROTOCOL,
-    OLDEST_PROTOCOL,
-    check_message,
-    parse_host,
-    parse_port,
-)
+from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
+from anchor.settings import MAX_VALUE_BYTES_LIMIT, check_message, parse_host, parse_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -33,13 +33,14 @@ from anchor.client.core.responses import (
 from anchor.client.core.retry import STATUS, TimeBudget
 from anchor.client.errors import ClientError, NoLeader, Refused, Unreachable
 from anchor.conventions.effects import Effect
+from anchor.conventions.protocols import SESSIONS_PROTOCOL
 
 if TYPE_CHECKING:
     from anchor.client.connections import Response
     from anchor.client.core.backoff import Backoff
     from anchor.client.core.retry import Caller, RetryingCaller
 
-DEDUPLICATION_PROTOCOL = 3
+DEDUPLICATION_PROTOCOL = SESSIONS_PROTOCOL
 """The first ``protocol_version`` with idempotency keys.
 
 An older node would ignore the key and apply a retried write twice.

@@ -37,6 +37,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
+from anchor.conventions.protocols import PLANNED_MOVE_PROTOCOL
 from anchor.node.membership.bootstrap_expect import resolve_peer
 from anchor.node.membership.coordinator import call_leader, try_identify
 from anchor.node.membership.stale_directory import duplicate_member_message
@@ -64,7 +65,6 @@ if TYPE_CHECKING:
     from anchor.node.membership.coordinator import ChangeCoordinator, Identify
     from anchor.raft import Configuration, Member
 
-PLANNED_MOVE_PROTOCOL = 5
 RPC_TIMEOUT_SECONDS = 5.0
 PAUSE_SECONDS = (0.2, 10.0)
 LEADERLESS_TIMEOUTS = 3.0  # election timeouts without a leader before announcing anyway

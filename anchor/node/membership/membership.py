@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.conventions.protocols import OLDEST_PROTOCOL
 from anchor.event_loop import aligned_timers
 from anchor.node.membership.add import AutoReplaceCheck, MemberAdder
 from anchor.node.membership.addresses import AddressAnnouncer, check_plans_enabled
@@ -35,7 +36,7 @@ from anchor.replica.errors import (
     Removed,
     RequestTimeout,
 )
-from anchor.settings import OLDEST_PROTOCOL, VERSION
+from anchor.settings import VERSION
 from anchor.transport import (
     AdminRequest,
     AdminResponse,

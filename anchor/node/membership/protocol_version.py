@@ -18,10 +18,10 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.node.membership.coordinator import probe_members
 from anchor.raft import RejectedError
 from anchor.replica.errors import UNSUPPORTED_PROTOCOL, MembershipError
-from anchor.settings import NEWEST_PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from gevent import get_hub
 
+from anchor.conventions.protocols import READ_TERM_PROTOCOL
 from anchor.fsm import FsmError, check_batch, may_delay
 from anchor.node.requests.renewals import RenewalReport, Renewals
 from anchor.raft import NoSpace, NotLeader, RejectedError
@@ -33,7 +34,6 @@ _log = logging.getLogger("anchor.node")
 
 MAX_REQUEST_BYTES = 1 << 20  # batches are combined up to this size; a single one may be larger
 MAX_TRACKED_PROPOSALS = 256  # accepted proposals get no response, so the oldest are evicted
-READ_TERM_PROTOCOL = 5  # the first version whose ReadIndex requests carry the sender's term
 
 
 def _propose_now(_member_id: str, _writes: int, _bytes: int, propose: Callable[[], None]) -> None:

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from gevent import get_hub
 
+from anchor.conventions.protocols import RENEWALS_PROTOCOL
 from anchor.event_loop.request_trace import Trace, current_requester, current_trace
 from anchor.fsm import (
     ANY_TOKEN,
@@ -45,7 +46,6 @@ if TYPE_CHECKING:
     from anchor.raft import Proposed
     from anchor.replica.replica import Replica
 
-RENEWALS_PROTOCOL = 5
 MAX_BATCH_RENEWALS = 500
 MIN_INTERVAL_SECONDS = 0.1  # between the batches that Raft's messages trigger
 IN_FLIGHT_WAIT_SECONDS = 0.05  # the longest wait for the previous batch

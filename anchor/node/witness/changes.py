@@ -23,12 +23,12 @@ from typing import TYPE_CHECKING
 
 from gevent.lock import Semaphore
 
+from anchor.conventions.protocols import WITNESS_PROTOCOL
 from anchor.node.membership.coordinator import probe_members
 from anchor.node.witness.reporter import UNTRUSTED
 from anchor.node.witness.stores.interface import WitnessError
 from anchor.node.witness.vetting import record_in
 from anchor.raft import NotLeader, Role, Witness, WitnessRecord
-from anchor.raft.configuration import WITNESS_PROTOCOL
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
     NO_WITNESS,

@@ -16,6 +16,7 @@ from weakref import WeakSet
 
 from rocksdict import Cache, ReadOptions, WriteBatch
 
+from anchor.conventions.protocols import SHARED_VALUES_PROTOCOL
 from anchor.fsm.bodies import (
     BODY_PREFIX,
     MIN_SEPARATED_BYTES,
@@ -34,7 +35,6 @@ from anchor.fsm.encoding.records import (
 )
 from anchor.fsm.store import ChangesWithGaps
 from anchor.fsm.transaction import prefix_end
-from anchor.settings import SHARED_VALUES_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, StorageError, translate, translate_os
 from anchor.storage.rocksdb_files import BLOB_SUFFIX, current_manifest, read_manifest

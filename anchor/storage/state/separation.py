@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING, TypeAlias
 
+from anchor.conventions.protocols import SHARED_VALUES_PROTOCOL
 from anchor.fsm.bodies import (
     BODY_PREFIX,
     OLD_STUB_FORMAT,
@@ -25,7 +26,6 @@ from anchor.fsm.bodies import (
 from anchor.fsm.encoding.records import KEY_PREFIX, decode_configuration
 from anchor.fsm.errors import MalformedStateError
 from anchor.raft import Configuration
-from anchor.settings import SHARED_VALUES_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError
 

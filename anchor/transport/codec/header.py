@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from anchor.settings import OLDEST_PROTOCOL
+from anchor.conventions.protocols import OLDEST_PROTOCOL
 from anchor.transport import raft_pb2
 
 # Headers carry the oldest protocol version. Fields of newer versions are either safe to ignore or

@@ -9,9 +9,9 @@ import json
 from dataclasses import asdict, fields
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.fsm.encoding.fast_path import varint
 from anchor.raft.peer_acks import AckedState
-from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import forward_pb2, raft_pb2
 from anchor.transport.codec.header import (
     PROTOCOL_VERSION,

@@ -3,10 +3,10 @@
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.parse.parser import parse_command_line
 from anchor.cli.serve.local_cluster import node_arguments
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.diagnostics import doctor
 from anchor.diagnostics.findings import Cluster
 from anchor.node.inspection import Report
-from anchor.settings import NEWEST_PROTOCOL
 
 IDS = ("node1", "node2", "node3")
 

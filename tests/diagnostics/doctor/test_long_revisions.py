@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 import pytest
 
 from anchor.client import Client, Compacted
-from anchor.settings import NEWEST_PROTOCOL
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.diagnostics.doctor.fixing import wait_for
 from tests.etcd.gateway.lua import ALL_REJECTED, ALL_WORKED, run_apisix
 from tests.etcd.snapshot import databases

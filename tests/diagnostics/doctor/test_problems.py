@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.security import pki_directory
 from anchor.security.pki_directory import CERTIFICATE_DAYS
-from anchor.settings import NEWEST_PROTOCOL
 from tests.backup.replay.archives import alter
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock

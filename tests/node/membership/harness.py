@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.membership.membership import Membership
 from anchor.raft import Member
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport import (
     AdminRequest,
     AdminResponse,

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import gevent
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.membership import addresses
@@ -17,7 +18,6 @@ from anchor.node.membership.addresses import AddressOverrides
 from anchor.node.membership.membership import Membership
 from anchor.raft import Member
 from anchor.replica.errors import MembershipError
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport import (
     AdminRequest,
     AdminResponse,

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
 from anchor.node.membership.bootstrap_expect import (
@@ -25,7 +26,6 @@ from anchor.node.membership.bootstrap_expect import (
 from anchor.node.startup import _resume_bootstrap
 from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
 from tests.scale import scaled

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.node.events import Events
 from anchor.node.membership.protocol_version import (
     POLL_SECONDS,
@@ -16,7 +17,6 @@ from anchor.node.membership.protocol_version import (
 )
 from anchor.raft import Configuration, FreeSpace, Member
 from anchor.replica.errors import MembershipError
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport import Identification, Unreachable
 from tests.replica.replicas import World, put
 

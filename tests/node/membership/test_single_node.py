@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import gevent
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import encode_batch, encode_put
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
@@ -18,7 +19,6 @@ from anchor.node.membership.single_node import CLAIM_TTL_SECONDS, SingleNodeGuar
 from anchor.node.recorders.timing import TimedMachine
 from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory
 from anchor.transport import Claim, Identification
 from tests.storage.log.memory_log import MemoryLog

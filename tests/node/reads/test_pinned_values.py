@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import Compact, StateMachine, Write, decode_value, no_history_suffix
 from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.node.reads.snapshot import ReadSnapshot
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
 from tests.fsm.mvcc.revocations import entry

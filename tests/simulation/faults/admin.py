@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import TYPE_CHECKING, ClassVar
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import Compact, encode_command
 from anchor.node.membership.promotion import is_caught_up
 from anchor.raft import Configuration, Member, RejectedError
-from anchor.settings import NEWEST_PROTOCOL
 from tests.simulation.faults.basic import Fault
 
 if TYPE_CHECKING:

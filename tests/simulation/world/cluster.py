@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.raft import Configuration, Entry, EntryKind, HardState
-from anchor.settings import NEWEST_PROTOCOL
 from tests.fsm.separation import misplaced_bodies
 from tests.raft.invariants import (
     ConfigurationSafety,

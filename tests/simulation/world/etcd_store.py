@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
+from anchor.conventions.protocols import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.service import EtcdService
 from anchor.event_loop.budget import ReclaimingBudget
@@ -20,7 +21,6 @@ from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.requests.request import Write
 from anchor.replica.errors import NodeError, Removed
-from anchor.settings import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from tests.fsm.counting import counter_of, finish
 from tests.simulation.world.node import TICK_MS
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, cast
 
+from anchor.conventions.protocols import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from anchor.fsm import StateMachine
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.node.consistency import Consistency
@@ -35,7 +36,6 @@ from anchor.raft import (
 from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, Removed
 from anchor.replica.replica import KEEP_ALL_HISTORY, Replica
-from anchor.settings import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from anchor.transport import ProbeResult
 from tests.raft.invariants import require
 from tests.replica.replicas import Load

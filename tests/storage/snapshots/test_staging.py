@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 from xxhash import xxh3_128
 
+from anchor.conventions.protocols import FAST_DIGEST_PROTOCOL
 from anchor.fsm import StateMachine
-from anchor.settings import FAST_DIGEST_PROTOCOL
 from anchor.storage import (
     CorruptionError,
     DataDirectory,

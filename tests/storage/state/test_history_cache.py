@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import (
     Compact,
     DeleteRange,
@@ -29,7 +30,6 @@ from anchor.fsm.queries import (
     read_differences,
     source,
 )
-from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import rocks
 from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
