@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.api.http.body import parse_object
 from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import Problem, Response, bad_request, json_response, ok, send
+from anchor.conventions.protocols import HISTORY_PROTOCOL, SESSIONS_PROTOCOL, UNIQUE_IDS_PROTOCOL
 from anchor.fsm import (
     BATCH_POSITION_BITS,
     MAX_LEGACY_SESSION_TTL_MS,
@@ -109,8 +110,8 @@ class Sessions:
         """
         store, state = self._store, self._store.state
         require_sessions(store, self._limits.request_timeout)
-        if not state.supports_unique_ids:
-            if state.supports_history and not may_be_restored(state.revision):
+        if not state.supports(UNIQUE_IDS_PROTOCOL):
+            if state.supports(HISTORY_PROTOCOL) and not may_be_restored(state.revision):
                 # This node may not have applied the revision bump yet.
                 store.read(b"", Consistency.LINEARIZABLE, self._limits.request_timeout)
             if not may_be_restored(state.revision):
@@ -177,10 +178,10 @@ def is_http_session(session: bytes, cluster_id: str) -> bool:
 
 def require_sessions(store: Store, timeout_seconds: float) -> None:
     """Raise NodeError unless all members are known to support sessions."""
-    if not store.state.supports_sessions:
+    if not store.state.supports(SESSIONS_PROTOCOL):
         # A node that has just started does not know what is committed until it has read.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
-    if not store.state.supports_sessions:
+    if not store.state.supports(SESSIONS_PROTOCOL):
         raise UpgradeInProgress
 
 

@@ -18,15 +18,8 @@ from typing import TYPE_CHECKING, Protocol
 
 from anchor.conventions.client_limits import client_name
 from anchor.conventions.protocols import (
-    ANY_NAME_PROTOCOL,
-    AUTH_AND_ALARMS_PROTOCOL,
-    COMPACTION_PERMISSION_PROTOCOL,
     HISTORY_PROTOCOL,
-    LOGIN_RULES_PROTOCOL,
     PROTECTED_LEASES_PROTOCOL,
-    SESSIONS_PROTOCOL,
-    TOKEN_DETAILS_PROTOCOL,
-    UNIQUE_IDS_PROTOCOL,
 )
 from anchor.event_loop.request_trace import client_address
 from anchor.fsm import Compact, encode_command
@@ -113,10 +106,10 @@ def ensure_revisions(store: Store, timeout_seconds: float) -> bool:
     """
     if store.state.revision:
         return True
-    if not store.state.supports_history:
+    if not store.state.supports(HISTORY_PROTOCOL):
         # A node that has just started does not know what is committed until it has read.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
-    if not store.state.supports_history:
+    if not store.state.supports(HISTORY_PROTOCOL):
         return False
     if not store.state.revision:
         # Revisions start with the first client command. This one has no other effect.
@@ -126,18 +119,12 @@ def ensure_revisions(store: Store, timeout_seconds: float) -> bool:
 
 def session_client(store: Store, timeout_seconds: float) -> str:
     """Return the ``client`` for the current request's ``OpenSession``. Raises a NodeError."""
-    if not store.state.supports_protected_leases:
+    if not store.state.supports(PROTECTED_LEASES_PROTOCOL):
         # This node may only have missed the upgrade, and without a client it could evict a lease.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
-    if not store.state.supports_protected_leases:
+    if not store.state.supports(PROTECTED_LEASES_PROTOCOL):
         return ""
     return client_name(current_caller.get().name, client_address.get())
-
-
-# --------------------------------------------------------------------- state
-# The read-only state of a node. Nothing here blocks, or returns a key or a value.
-#
-# Handlers must not pass the secret IDs of sessions, or the access records, on to a client.
 
 
 class NodeState:
@@ -145,7 +132,11 @@ class NodeState:
 
     ``access_records`` are the users, tokens and permissions that this node has applied. When they
     change, ``access_change_callbacks`` run before later watch events are sent. ``can_read`` and
-    ``session`` are those of the state machine.
+    ``session`` are those of the state machine. ``supports`` returns whether all members have a
+    feature of :mod:`anchor.conventions.protocols`.
+
+    Nothing here blocks, or returns a key or a value. Handlers must not pass the secret IDs of
+    sessions, or the access records, on to a client.
     """
 
     def __init__(
@@ -160,6 +151,7 @@ class NodeState:
         self.election_timeout_seconds = deps.election_timeout_seconds
         self.access_records: AccessRecords = deps.machine
         self.access_change_callbacks: list[Callable[[], None]] = []
+        self.supports = deps.raft.cluster_supports
         self.can_read = deps.machine.can_read
         self.session = deps.machine.session
         self.session_use = deps.machine.session_use
@@ -168,51 +160,6 @@ class NodeState:
     def applied_index(self) -> int:
         """The index of the last applied log entry."""
         return self._machine.applied_index
-
-    @property
-    def supports_sessions(self) -> bool:
-        """Whether all members support sessions, idempotency keys and conditions."""
-        return self._raft.cluster_supports(SESSIONS_PROTOCOL)
-
-    @property
-    def supports_history(self) -> bool:
-        """Whether all members support revisions, transactions and history."""
-        return self._raft.cluster_supports(HISTORY_PROTOCOL)
-
-    @property
-    def supports_compaction_permission(self) -> bool:
-        """Whether all members can read a user that has the compaction permission."""
-        return self._raft.cluster_supports(COMPACTION_PERMISSION_PROTOCOL)
-
-    @property
-    def supports_auth_and_alarms(self) -> bool:
-        """Whether all members obey ``auth enable`` and activated alarms."""
-        return self._raft.cluster_supports(AUTH_AND_ALARMS_PROTOCOL)
-
-    @property
-    def supports_token_details(self) -> bool:
-        """Whether all members can read a token's expiry, label and origin."""
-        return self._raft.cluster_supports(TOKEN_DETAILS_PROTOCOL)
-
-    @property
-    def supports_unique_ids(self) -> bool:
-        """Whether all members expect random session numbers."""
-        return self._raft.cluster_supports(UNIQUE_IDS_PROTOCOL)
-
-    @property
-    def supports_login_rules(self) -> bool:
-        """Whether all members know ``NO_PASSWORD``, and leave the login keys to the leader."""
-        return self._raft.cluster_supports(LOGIN_RULES_PROTOCOL)
-
-    @property
-    def supports_any_name(self) -> bool:
-        """Whether all members accept logins of users with names such as ``system:node``."""
-        return self._raft.cluster_supports(ANY_NAME_PROTOCOL)
-
-    @property
-    def supports_protected_leases(self) -> bool:
-        """Whether all members count sessions by client, and never evict a lease."""
-        return self._raft.cluster_supports(PROTECTED_LEASES_PROTOCOL)
 
     @property
     def revision(self) -> int:

@@ -12,6 +12,7 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.api.limits import Limits
 from anchor.api.sessions import SessionId, cluster_digest, parse_session_id
+from anchor.conventions.protocols import SESSIONS_PROTOCOL
 from anchor.node.consistency import Consistency
 from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.replica import errors
@@ -298,7 +299,7 @@ def test_sessions_are_rejected_until_all_members_are_upgraded(
     client: TestClient, store: NodeStore
 ) -> None:
     session = open_session(client)
-    store.state.supports_sessions = False
+    store.state.supports = lambda version: version < SESSIONS_PROTOCOL
     store.calls.clear()
     for response in (
         client.simulate_post("/sessions"),
@@ -314,10 +315,11 @@ def test_sessions_are_rejected_until_all_members_are_upgraded(
 def test_a_restarted_node_reads_to_learn_whether_sessions_are_supported(
     client: TestClient, store: NodeStore
 ) -> None:
-    store.state.supports_sessions = False
+    store.state.supports = lambda version: version < SESSIONS_PROTOCOL
 
     def catch_up(_key: bytes) -> None:
-        store.state.supports_sessions |= Consistency.LINEARIZABLE in store.calls[-1]
+        if Consistency.LINEARIZABLE in store.calls[-1]:
+            store.state.supports = lambda _version: True
 
     store.before = catch_up
     assert client.simulate_post("/sessions").status_code == 201

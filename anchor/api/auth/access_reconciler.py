@@ -15,6 +15,7 @@ import gevent
 
 from anchor.api.auth.audit import Actor
 from anchor.api.auth.user_admin import has_admin, member_ids
+from anchor.conventions.protocols import LOGIN_RULES_PROTOCOL
 from anchor.event_loop import aligned_timers
 from anchor.replica.errors import NodeError
 from anchor.security.permissions import Permissions
@@ -181,7 +182,7 @@ class AccessReconciler:
             return {}
         if now > logins.since + LOGIN_SECONDS:
             return accounts.with_login_key()
-        if logins.since > now + _CLOCK_SKEW_SECONDS and state.supports_login_rules:
+        if logins.since > now + _CLOCK_SKEW_SECONDS and state.supports(LOGIN_RULES_PROTOCOL):
             return {LOGINS: replace(logins, since=now).encode()}
         return {}
 

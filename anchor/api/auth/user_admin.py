@@ -13,6 +13,13 @@ from typing import TYPE_CHECKING
 from anchor.api.auth.audit import current_actor
 from anchor.api.http.key_json import bytes_field
 from anchor.api.http.revision_header import require_revisions
+from anchor.conventions.protocols import (
+    ANY_NAME_PROTOCOL,
+    AUTH_AND_ALARMS_PROTOCOL,
+    COMPACTION_PERMISSION_PROTOCOL,
+    TOKEN_DETAILS_PROTOCOL,
+    UNIQUE_IDS_PROTOCOL,
+)
 from anchor.etcd.permissions import ROOT
 from anchor.fsm import SetAccess, Status, encode_command
 from anchor.node.consistency import Consistency
@@ -65,7 +72,7 @@ class UserAdmin:
     @property
     def supports_token_details(self) -> bool:
         """Whether all members can read a token's expiry, label and origin."""
-        return self._store.state.supports_token_details
+        return self._store.state.supports(TOKEN_DETAILS_PROTOCOL)
 
     @property
     def token_prefix(self) -> str:
@@ -113,7 +120,7 @@ class UserAdmin:
 
         def authorized_change(accounts: Accounts) -> dict[bytes, bytes]:
             self._require_admin("administrator permission was revoked")
-            if not (self.is_secure or self._store.state.supports_auth_and_alarms):
+            if not (self.is_secure or self._store.state.supports(AUTH_AND_ALARMS_PROTOCOL)):
                 raise UpgradeInProgress  # an older member would let everyone in
             return compute(accounts)
 
@@ -127,12 +134,16 @@ class UserAdmin:
             changes = compute(accounts)
             if not changes:
                 return
-            is_supported = self._store.state.supports_compaction_permission
+            is_supported = self._store.state.supports(COMPACTION_PERMISSION_PROTOCOL)
             if not is_supported and accounts.changed(changes).grants_compaction:
                 raise UpgradeInProgress  # an older member would deny this user everything
-            if _adds_extended_name(accounts, changes) and not self._store.state.supports_any_name:
+            if _adds_extended_name(accounts, changes) and not self._store.state.supports(
+                ANY_NAME_PROTOCOL
+            ):
                 raise UpgradeInProgress  # an older member would reject this user's logins
-            if self._store.state.supports_unique_ids:  # an older member knows owners only by name
+            if self._store.state.supports(
+                UNIQUE_IDS_PROTOCOL
+            ):  # an older member knows owners only by name
                 changes = changes | accounts.identity_changes(changes)
             command = encode_command(SetAccess(accounts.version, tuple(changes.items())))
             try:

@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 
 from gevent import get_hub
 
+from anchor.conventions.protocols import LOGIN_RULES_PROTOCOL
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
@@ -197,7 +198,9 @@ class AuthService:
             if request.name in accounts.users:
                 raise server_error(Code.FAILED_PRECONDITION, "user name already exists")
             # An older member would take the marker for a password, and let root lock everyone out.
-            is_unsafe = request.name == ROOT and not self._context.store.state.supports_login_rules
+            is_unsafe = request.name == ROOT and not self._context.store.state.supports(
+                LOGIN_RULES_PROTOCOL
+            )
             stored = "" if is_unsafe and password_hash == NO_PASSWORD else password_hash
             return _user_record(request.name, User(password=stored))
 

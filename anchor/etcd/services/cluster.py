@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 
 from anchor.conventions.numeric_id import numeric_id
+from anchor.conventions.protocols import AUTH_AND_ALARMS_PROTOCOL
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
@@ -110,7 +111,7 @@ class ClusterService:
                 store.read(b"", Consistency.LINEARIZABLE, CATCH_UP_SECONDS)
 
     def _store_alarm(self, alarm: pb.AlarmMember, record: bytes) -> list[pb.AlarmMember]:
-        if not self._context.store.state.supports_auth_and_alarms:
+        if not self._context.store.state.supports(AUTH_AND_ALARMS_PROTOCOL):
             raise UpgradeInProgress
         name = Alarm(pb.AlarmType.Name(alarm.alarm), alarm.memberID).record_name
         if record and len(self._activated()) >= MAX_ALARMS and alarm not in self._activated():

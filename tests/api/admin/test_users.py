@@ -9,6 +9,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.api.auth.access_reconciler import LOGIN_SECONDS, AccessReconciler
+from anchor.conventions.protocols import (
+    ANY_NAME_PROTOCOL,
+    COMPACTION_PERMISSION_PROTOCOL,
+    HISTORY_PROTOCOL,
+    TOKEN_DETAILS_PROTOCOL,
+)
 from anchor.node.events import Events
 from anchor.node.requests.request import Request, Write
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
@@ -214,11 +220,11 @@ def test_a_cluster_without_an_administrator_warns_once(app: SecuredApp) -> None:
 def test_a_new_admin_token_works_before_the_next_poll(app: SecuredApp) -> None:
     app.authorizer.on_unknown_token = reconciler_for(app, Policy(), b"first").register_if_admin
     assert app.request("other", "GET", "/users").status_code == 401
-    app.store.state.supports_history = False
+    app.store.state.supports = lambda version: version < HISTORY_PROTOCOL
     app.store.state.revision = 0
     deferred = app.request("first", "GET", "/users")
     assert (deferred.status_code, deferred.json["code"]) == (503, "upgrade_in_progress")
-    del app.store.state.supports_history, app.store.state.revision
+    del app.store.state.supports, app.store.state.revision
     assert app.request("first", "GET", "/users").status_code == 200
 
 
@@ -259,7 +265,7 @@ def test_the_compaction_permission_is_not_stored_while_a_member_could_not_read_i
     app: SecuredApp,
 ) -> None:
     assert as_admin(app, "DELETE", "/users/compactor").status_code == 200
-    app.store.state.supports_compaction_permission = False
+    app.store.state.supports = lambda version: version < COMPACTION_PERMISSION_PROTOCOL
     for path, body in (
         ("/users/writer", {"grant": {"compact": True}}),
         ("/users/new/tokens", {"compact": True}),
@@ -271,7 +277,7 @@ def test_the_compaction_permission_is_not_stored_while_a_member_could_not_read_i
 
 
 def test_a_token_has_no_details_while_a_member_could_not_read_them(app: SecuredApp) -> None:
-    app.store.state.supports_token_details = False
+    app.store.state.supports = lambda version: version < TOKEN_DETAILS_PROTOCOL
     for body in ({"ttl": "1d"}, {"label": "CI"}):
         rejected = as_admin(app, "POST", "/users/reader/tokens", body)
         assert (rejected.status_code, rejected.json["code"]) == (503, "upgrade_in_progress")
@@ -300,7 +306,7 @@ def test_a_name_may_be_percent_encoded(app: SecuredApp) -> None:
 
 
 def test_a_name_is_not_stored_while_a_member_would_reject_its_logins(app: SecuredApp) -> None:
-    app.store.state.supports_any_name = False
+    app.store.state.supports = lambda version: version < ANY_NAME_PROTOCOL
     rejected = as_admin(app, "POST", "/users/system:node", {})
     assert (rejected.status_code, rejected.json["code"]) == (503, "upgrade_in_progress")
     assert as_admin(app, "POST", "/users/ann@example.com", {}).status_code == 200

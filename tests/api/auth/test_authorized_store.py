@@ -114,16 +114,8 @@ UNRESTRICTED_STATE = {
     "seconds_left",
     "session",
     "session_use",
-    "supports_any_name",
-    "supports_compaction_permission",
-    "supports_history",
-    "supports_login_rules",
     "session_revisions",  # returned only after an authorized renewal of that session
-    "supports_auth_and_alarms",
-    "supports_protected_leases",
-    "supports_unique_ids",
-    "supports_sessions",
-    "supports_token_details",
+    "supports",
     "term",
     "would_compact",
 }

@@ -8,6 +8,7 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.api.kv.history import ASCENDING, DESCENDING, DIFFERENCES, encode_cursor
+from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm import (
     BumpRevision,
     Compact,
@@ -228,7 +229,7 @@ def test_revisions_from_before_the_upgrade_have_no_time(store):
 @pytest.mark.parametrize("target", ["/history", "/diff?from=1", "/revision", "/kv/a?at=1"])
 def test_a_cluster_without_revisions_says_so(store, target):
     served = Served(store)
-    served.store.state.supports_history = False
+    served.store.state.supports = lambda version: version < HISTORY_PROTOCOL
     assert problem(served.get(target)) == (503, "upgrade_in_progress")
 
 

@@ -10,6 +10,7 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.api.kv.preconditions import MAX_TAGS
 from anchor.api.limits import Limits
+from anchor.conventions.protocols import SESSIONS_PROTOCOL
 from anchor.fsm import MAX_CACHED_RESULTS
 from anchor.fsm.apply import idempotency
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
@@ -409,7 +410,7 @@ def test_conditions_are_rejected_until_all_members_are_upgraded(
     conditions: dict[str, str],
 ) -> None:
     """The error is retryable, and plain writes and conditional reads still work."""
-    store.state.supports_sessions = False
+    store.state.supports = lambda version: version < SESSIONS_PROTOCOL
     store.calls.clear()
     request_headers = {name: value.replace("SID", session) for name, value in conditions.items()}
     response = write(client, method, **request_headers)

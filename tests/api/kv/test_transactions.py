@@ -9,6 +9,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
+from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm import MAX_SCANNED_KEYS
 from tests.api.users import as_plain_node
 
@@ -227,7 +228,8 @@ def test_revision_features_are_rejected_until_all_members_are_upgraded(
     client: TestClient, store: NodeStore, method: str, path: str, query: str
 ) -> None:
     """Plain reads and writes still work."""
-    store.state.supports_history, store.state.revision = False, 0
+    store.state.supports = lambda version: version < HISTORY_PROTOCOL
+    store.state.revision = 0
     assert client.simulate_put("/kv/a", body=b"v").status_code == 200
     body = '{"revision": 1}' if path == "/compact" else "{}"
     response = client.simulate_request(

@@ -11,6 +11,7 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.limits import Limits
+from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.kv.support import open_session, put
@@ -262,7 +263,7 @@ def test_an_export_omits_expiring_keys(client: TestClient) -> None:
 def test_expiry_is_rejected_until_all_members_are_upgraded(
     client: TestClient, store: NodeStore, where: str
 ) -> None:
-    store.state.supports_history = False
+    store.state.supports = lambda version: version < HISTORY_PROTOCOL
     fields = {"value": "v", "ttl": "15s"}
     if where == "query":
         response = put(client, "ttl=15s")

@@ -10,6 +10,7 @@ import gevent
 import pytest
 from gevent.exceptions import BlockingSwitchOutError
 
+from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm import Compact, Result, encode_command, encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read, Txn, Write, WriteAll, execute, wait_for
@@ -152,7 +153,7 @@ def test_an_unexpected_error_completes_the_request(
 
 
 def test_the_revision_of_a_transaction_stays_in_memory_until_its_response(node: Node) -> None:
-    run_until(lambda: node.state.supports_history, TIMEOUT)
+    run_until(lambda: node.state.supports(HISTORY_PROTOCOL), TIMEOUT)
     node.store.write(encode_command(Compact()), None, TIMEOUT)  # enables revisions
     recent, margins = node.replica.machine.recent, []
     txn = Txn(encode_put(b"k", bytes(1000)), frozenset([b"k"]), TIMEOUT)

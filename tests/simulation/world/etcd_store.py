@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
-from anchor.conventions.protocols import HISTORY_PROTOCOL, PROTECTED_LEASES_PROTOCOL
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.service import EtcdService
 from anchor.event_loop.budget import ReclaimingBudget
@@ -148,13 +147,8 @@ class NodeStore:
     def term(self) -> int:
         return self._node.raft.term
 
-    @property
-    def supports_protected_leases(self) -> bool:
-        return self._node.raft.cluster_supports(PROTECTED_LEASES_PROTOCOL)
-
-    @property
-    def supports_history(self) -> bool:
-        return self._node.raft.cluster_supports(HISTORY_PROTOCOL)
+    def supports(self, protocol_version: int) -> bool:
+        return self._node.raft.cluster_supports(protocol_version)
 
     @property
     def revision(self) -> int:
