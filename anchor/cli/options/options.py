@@ -8,17 +8,24 @@ This module runs before gevent's monkey-patching, so it must not use sockets, th
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import shlex
+from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.value_types import missing_unit_warning
 from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
-from anchor.settings import MAX_VALUE_BYTES_LIMIT, check_message, parse_host, parse_port
+from anchor.settings import MAX_VALUE_BYTES_LIMIT, Settings, check_message, parse_host, parse_port
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+_DEFAULTS = {field.name: field.default for field in fields(Settings)}
+_UNITS = {
+    "TIME": {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1},
+    "SIZE": {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1},
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +36,9 @@ class Option:
     boolean, and a flag without a value) or "text" (none). ``warning_for`` returns a warning for a
     value that is valid but probably unintended, and otherwise "". ``short`` is a one-letter flag
     with the same meaning. A flag that accepts "repeated" gives a tuple, and may contain commas.
+
+    ``setting`` names the field of ``Settings`` that receives the value unchanged, in a single node
+    and in each node of ``--cluster``. ``{default}`` in ``help`` stands for that field's default.
     """
 
     name: str
@@ -39,6 +49,16 @@ class Option:
     accepts: str = "text"
     warning_for: Callable[[str], str] = value_types.no_warning
     short: str = ""
+    setting: str = ""
+
+    def __post_init__(self) -> None:
+        if self.setting:
+            object.__setattr__(self, "help", self.help.format(default=self.format(self.default)))
+
+    @property
+    def default(self) -> object:
+        """The default of the option's setting, or None if it has no setting."""
+        return _DEFAULTS[self.setting] if self.setting else None
 
     @property
     def is_switch(self) -> bool:
@@ -54,6 +74,21 @@ class Option:
     def variable(self) -> str:
         """The name of the environment variable."""
         return "ANCHOR_" + self.name.upper().replace("-", "_")
+
+    def format(self, value: object) -> str:
+        """Return the text that ``parse`` turns into the value, with its unit.
+
+        ``doctor`` compares these texts between members, which may run different releases.
+        """
+        if isinstance(value, bool):
+            return "yes" if value else "no"
+        if isinstance(value, tuple):
+            return shlex.join(value) if self.parse is value_types.command else ",".join(value)
+        if isinstance(value, int) and value and (units := _UNITS.get(self.metavar)):
+            return next(
+                f"{value // size}{unit}" for unit, size in units.items() if not value % size
+            )
+        return str(value)
 
 
 OWN = "Options"
@@ -131,93 +166,112 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "migrate a cluster to TLS (default strict)"),
     Option("allow-origin", "URL,...", value_types.origins, _SECURITY,
            "origins allowed to send browser requests (CORS), such as https://tools.example.com; "
-           "browsers may also address the node by these host names", "list"),
+           "browsers may also address the node by these host names", "list",
+           setting="allow_origins"),
     Option("audit-reads", "PREFIX,...", value_types.audited_prefixes, _SECURITY,
            "log who reads keys with these prefixes, or any key with '*'; use the same value on "
-           "all nodes", "list"),
+           "all nodes", "list", setting="audit_reads"),
     Option("no-ui", "", value_types.boolean, _SECURITY,
-           "do not serve the web console at /ui/", "switch"),
+           "do not serve the web console at /ui/", "switch", setting="no_ui"),
     Option("election-timeout", "TIME", value_types.milliseconds(50, 600_000), _TIMING,
-           "time without a heartbeat before a follower starts an election (default 1s); use the "
-           "same value on all nodes", "number", missing_unit_warning(range(100), "ms", "s")),
+           "time without a heartbeat before a follower starts an election (default {default}); use the "
+           "same value on all nodes", "number", missing_unit_warning(range(100), "ms", "s"),
+           setting="election_timeout_ms"),
     Option("heartbeat", "TIME", value_types.milliseconds(10, 60_000), _TIMING,
-           "interval between the leader's heartbeats (default 200ms)", "number",
-           missing_unit_warning(range(50), "ms", "s")),
+           "interval between the leader's heartbeats (default {default})", "number",
+           missing_unit_warning(range(50), "ms", "s"), setting="heartbeat_ms"),
     Option("request-timeout", "TIME", value_types.milliseconds(10, 600_000), _TIMING,
-           "timeout for a client request, including the wait for a leader (default 5s)", "number",
-           missing_unit_warning(range(400), "ms", "s")),
+           "timeout for a client request, including the wait for a leader (default {default})",
+           "number",
+           missing_unit_warning(range(400), "ms", "s"), setting="request_timeout_ms"),
     Option("max-value-bytes", "SIZE", value_types.byte_count(1, MAX_VALUE_BYTES_LIMIT), _TIMING,
            "maximum value size (default 1.5MiB, at most 3MiB)", "number",
-           missing_unit_warning(range(1, 4), "B", "MiB")),
+           missing_unit_warning(range(1, 4), "B", "MiB"), setting="max_value_bytes"),
     Option("max-sessions", "N", value_types.integer(1, 100_000), _TIMING,
            "maximum number of sessions and leases, before a reserve for clients that hold few "
-           "(default 10000)", "number"),
+           "(default {default})", "number", setting="max_sessions"),
     Option("snapshot-entries", "N", value_types.integer(10, 100_000_000), _TIMING,
-           "snapshot and compact the Raft log after this many entries (default 10000)", "number"),
+           "snapshot and compact the Raft log after this many entries (default {default})",
+           "number", setting="snapshot_entries"),
     Option("snapshot-bytes", "SIZE", value_types.byte_count(64 << 10, 1 << 40), _TIMING,
-           "snapshot and compact the Raft log after this many bytes (default 64MiB)", "number"),
+           "snapshot and compact the Raft log after this many bytes (default {default})", "number",
+           setting="snapshot_bytes"),
     Option("snapshot-rate", "SIZE", value_types.byte_rate(128 << 10, 1 << 40), _TIMING,
-           "rate limit for sending snapshots to peers, per second (default 0: no limit)", "number"),
+           "rate limit for sending snapshots to peers, per second (default {default}: no limit)",
+           "number", setting="snapshot_rate"),
     Option("quota-bytes", "SIZE", value_types.byte_count(0, 1 << 60), _TIMING,
-           "storage quota; deletes still succeed when it is exceeded (default 0: no limit)",
-           "number", missing_unit_warning(range(1, 10_000), "B", "GiB")),
+           "storage quota; deletes still succeed when it is exceeded (default {default}: no limit)",
+           "number", missing_unit_warning(range(1, 10_000), "B", "GiB"), setting="quota_bytes"),
     Option("workers", "N", value_types.integer(0, 64), _TIMING,
            "has no effect, because one process serves all requests; accepted for compatibility",
-           "number"),
+           "number", setting="workers"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "how long old revisions stay available to reads and watches; at least 10000 changes "
-           "are kept (default 90d)", "number", missing_unit_warning(range(100_000), "ms", "s")),
+           "are kept (default 90d)", "number", missing_unit_warning(range(100_000), "ms", "s"),
+           setting="history_ms"),
     Option("history-bytes", "SIZE", value_types.byte_count(1 << 20, 1 << 40), _TIMING,
-           "maximum size of that MVCC history (default 1GiB)", "number"),
+           "maximum size of that MVCC history (default {default})", "number",
+           setting="history_bytes"),
     Option("watch-progress-interval", "TIME", value_types.milliseconds(100, 86_400_000), _TIMING,
            "how often idle etcd watches get a progress notification, if they ask for one "
-           "(default 5m)", "number", missing_unit_warning(range(1000), "ms", "s")),
+           "(default {default})", "number", missing_unit_warning(range(1000), "ms", "s"),
+           setting="watch_progress_ms"),
     Option("slow-threshold", "TIME", value_types.milliseconds(0, 3_600_000), _TIMING,
-           "record and log requests that take this long; 0 turns that off (default 300ms)",
-           "number", missing_unit_warning(range(1, 10), "ms", "s")),
+           "record and log requests that take this long; 0 turns that off (default {default})",
+           "number", missing_unit_warning(range(1, 10), "ms", "s"), setting="slow_threshold_ms"),
     Option("remove-dead-after", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "remove members that have been unreachable this long, such as 24h (default: never)",
-           "number", missing_unit_warning(range(100_000), "ms", "h")),
+           "number", missing_unit_warning(range(100_000), "ms", "h"),
+           setting="remove_dead_after_ms"),
     Option("stay-at-protocol", "N", value_types.integer(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
-           _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number"),
+           _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number",
+           setting="stay_at_protocol"),
     Option("backup-to", "LOCATION", value_types.location, _BACKUPS,
            "write scheduled backups to this directory or to s3://BUCKET/PREFIX; each is taken by "
-           "one node of the cluster"),
+           "one node of the cluster", setting="backup_to"),
     Option("backup-continuous", "", value_types.boolean, _BACKUPS,
-           "also archive every change there within 10 s, for point-in-time restore", "switch"),
+           "also archive every change there within 10 s, for point-in-time restore", "switch",
+           setting="backup_continuous"),
     Option("backup-recipient", "KEY", value_types.recipients, _BACKUPS,
-           "encrypt backups to this age public key (age1...); may be repeated", "list"),
+           "encrypt backups to this age public key (age1...); may be repeated", "list",
+           setting="backup_recipients"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
-           "interval between backups (default 6h)", "number",
-           missing_unit_warning(range(100_000), "ms", "h")),
+           "interval between backups (default {default})", "number",
+           missing_unit_warning(range(100_000), "ms", "h"), setting="backup_every_ms"),
     Option("backup-verify-every", "TIME", value_types.milliseconds(0, 31_622_400_000), _BACKUPS,
-           "interval between test restores of the archive (default 24h; 0 turns them off)",
-           "number", missing_unit_warning(range(1, 100_000), "ms", "h")),
+           "interval between test restores of the archive (default {default}; 0 turns them off)",
+           "number", missing_unit_warning(range(1, 100_000), "ms", "h"),
+           setting="backup_verify_every_ms"),
     Option("backup-keep", "N", value_types.integer(1, 100_000), _BACKUPS,
-           "number of backups to keep (default 28)", "number"),
+           "number of backups to keep (default {default})", "number", setting="backup_keep"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
-           "command to run after each backup, with its path or URL as the last argument"),
+           "command to run after each backup, with its path or URL as the last argument",
+           setting="backup_then"),
     Option("witness", "LOCATION", value_types.witness_location, _WITNESS,
            "give a new cluster a tiebreaker, so that two nodes tolerate a failure: a shared "
-           "directory, s3://BUCKET/KEY, or https://HOST:PORT/KEY in another cluster"),
+           "directory, s3://BUCKET/KEY, or https://HOST:PORT/KEY in another cluster",
+           setting="witness"),
     Option("witness-ca", "FILE", value_types.directory, _WITNESS,
-           "CA certificate for verifying a witness in another cluster"),
+           "CA certificate for verifying a witness in another cluster", setting="witness_ca"),
     Option("witness-token-file", "FILE", value_types.directory, _WITNESS,
-           "file with a token for that cluster"),
+           "file with a token for that cluster", setting="witness_token_file"),
     Option("witness-cert", "FILE", value_types.directory, _WITNESS,
-           "client certificate for that cluster, instead of a token"),
+           "client certificate for that cluster, instead of a token", setting="witness_cert"),
     Option("witness-key", "FILE", value_types.directory, _WITNESS,
-           "private key for --witness-cert"),
+           "private key for --witness-cert", setting="witness_key"),
     Option("witness-hosts", "HOST:PORT,...", value_types.addresses, _WITNESS,
            "servers that may receive that token or certificate, besides those in --witness",
-           "list"),
+           "list", setting="witness_hosts"),
     Option("log-level", "LEVEL", value_types.OneOf("debug", "info", "warning", "error"), _OTHER,
-           "debug, info, warning or error (default info)"),
+           "debug, info, warning or error (default {default})", setting="log_level"),
     Option("log-format", "FORMAT", value_types.OneOf("auto", "text", "json"), _OTHER,
-           "text, json or auto: text on a terminal, otherwise json (default auto)"),
+           "text, json or auto: text on a terminal, otherwise json (default {default})",
+           setting="log_format"),
     Option("config", "FILE", value_types.directory, _OTHER,
            'read options from this TOML file: port = 7001, peers = ["a:7001"] ...'),
 )  # fmt: skip
+
+SETTING_OPTIONS = tuple(option for option in NODE_OPTIONS if option.setting)
 
 # Shared with the dashboard. ANCHOR_TOKEN has no flag, because other users can read command lines.
 CLIENT_OPTIONS: tuple[Option, ...] = (

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 import sys
-from dataclasses import fields
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, SUPERVISED_VARIABLE
-from anchor.cli.parse.node import COMMON_SETTINGS
-from anchor.settings import Settings
+from anchor.cli.options.options import (
+    NODE_OPTIONS,
+    SETTING_OPTIONS,
+    SETTINGS_FILE,
+    SUPERVISED_VARIABLE,
+)
 from anchor.system import interpreter
 
 if TYPE_CHECKING:
@@ -20,11 +22,7 @@ if TYPE_CHECKING:
 
 _SECRET_OPTIONS = {"backup-then"}  # such a command often has credentials
 _NOT_REPEATED = {"config", "replace", "tui"}  # a file's options are listed themselves
-_UNITS = {
-    "TIME": {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1},
-    "SIZE": {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1},
-}
-_METAVARS = {option.name: option.metavar for option in NODE_OPTIONS}
+_OPTIONS = {option.name: option for option in NODE_OPTIONS}
 
 
 def describe_launch(plan: RunNode, program: str, environ: Mapping[str, str]) -> dict[str, object]:
@@ -33,13 +31,13 @@ def describe_launch(plan: RunNode, program: str, environ: Mapping[str, str]) -> 
     ``options`` are the flags that start this node again from any directory, and ``settings`` also
     has the defaults. Both hold the text of each flag's value, or True for a switch.
     """
-    defaults = {field.name: field.default for field in fields(Settings)}
+    defaults = {option.name: option.default for option in SETTING_OPTIONS}
     options = {
         name: value
         for name, value in {**plan.options, "dir": plan.settings.directory}.items()
-        if name not in _NOT_REPEATED and value != defaults.get(COMMON_SETTINGS.get(name, ""))
+        if name not in _NOT_REPEATED and value != defaults.get(name)
     }
-    common = {name: getattr(plan.settings, field) for name, field in COMMON_SETTINGS.items()}
+    common = {each.name: getattr(plan.settings, each.setting) for each in SETTING_OPTIONS}
     common["remove-dead-after"] = common["remove-dead-after"] or None  # 0 is no valid flag value
     return {
         "deployment": _deployment(plan, environ),
@@ -69,7 +67,7 @@ def _deployment(plan: RunNode, environ: Mapping[str, str]) -> str:
 
 def _as_text(options: Mapping[str, object]) -> dict[str, str | bool]:
     """Format the options that are set, in the order of the help text."""
-    values = ((name, options.get(name)) for name in _METAVARS)
+    values = ((name, options.get(name)) for name in _OPTIONS)
     return {
         name: _format(name, value)
         for name, value in values
@@ -84,8 +82,4 @@ def _format(name: str, value: object) -> str | bool:
         return True
     if isinstance(value, Path):
         return str(value.absolute())
-    if isinstance(value, tuple):
-        return ",".join(value)
-    if isinstance(value, int) and value and (units := _UNITS.get(_METAVARS[name])):
-        return next(f"{value // size}{unit}" for unit, size in units.items() if not value % size)
-    return str(value)
+    return _OPTIONS[name].format(value)

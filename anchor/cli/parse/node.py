@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.options import address_checks
+from anchor.cli.options.options import SETTING_OPTIONS
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.cli.parse.sources import DEFAULT_PORT, with_port
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
@@ -101,47 +102,11 @@ def _problems(sources: Sources, ports: dict[tuple[str, str, str], TlsFiles | Non
 MIN_HEARTBEATS_PER_ELECTION_TIMEOUT = 3
 """An election timeout must span several heartbeats, or one lost packet triggers an election."""
 
-COMMON_SETTINGS = {
-    "election-timeout": "election_timeout_ms",
-    "heartbeat": "heartbeat_ms",
-    "request-timeout": "request_timeout_ms",
-    "max-value-bytes": "max_value_bytes",
-    "max-sessions": "max_sessions",
-    "workers": "workers",
-    "snapshot-entries": "snapshot_entries",
-    "snapshot-bytes": "snapshot_bytes",
-    "snapshot-rate": "snapshot_rate",
-    "quota-bytes": "quota_bytes",
-    "history": "history_ms",
-    "history-bytes": "history_bytes",
-    "watch-progress-interval": "watch_progress_ms",
-    "slow-threshold": "slow_threshold_ms",
-    "allow-origin": "allow_origins",
-    "audit-reads": "audit_reads",
-    "no-ui": "no_ui",
-    "remove-dead-after": "remove_dead_after_ms",
-    "stay-at-protocol": "stay_at_protocol",
-    "backup-to": "backup_to",
-    "backup-continuous": "backup_continuous",
-    "backup-recipient": "backup_recipients",
-    "backup-every": "backup_every_ms",
-    "backup-keep": "backup_keep",
-    "backup-then": "backup_then",
-    "backup-verify-every": "backup_verify_every_ms",
-    "witness": "witness",
-    "witness-ca": "witness_ca",
-    "witness-token-file": "witness_token_file",
-    "witness-cert": "witness_cert",
-    "witness-key": "witness_key",
-    "witness-hosts": "witness_hosts",
-    "log-level": "log_level",
-    "log-format": "log_format",
-}
-
 
 def _common_settings(sources: Sources) -> dict[str, Any]:
     """Return the settings that apply both to a single node and to ``--cluster``."""
-    election, heartbeat = sources.get("election-timeout", 1000), sources.get("heartbeat", 200)
+    values = {each.setting: sources.get(each.name, each.default) for each in SETTING_OPTIONS}
+    election, heartbeat = values["election_timeout_ms"], values["heartbeat_ms"]
     if election < MIN_HEARTBEATS_PER_ELECTION_TIMEOUT * heartbeat:
         sources.add_problem(
             f"{sources.label('election-timeout', '1s')}: must be at least "
@@ -160,11 +125,7 @@ def _common_settings(sources: Sources) -> dict[str, Any]:
         if is_used and sources.is_unset("backup-to") and sources.all_read:
             sources.add_problem(f"{sources.label(name)}: requires --backup-to LOCATION")
     _check_witness_credentials(sources)
-    values = {setting: sources.get(option) for option, setting in COMMON_SETTINGS.items()}
-    return {
-        "host": sources.get("host", "127.0.0.1"),
-        **{setting: value for setting, value in values.items() if value is not None},
-    }
+    return {"host": sources.get("host", "127.0.0.1"), **values}
 
 
 def _check_witness_credentials(sources: Sources) -> None:

@@ -22,7 +22,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.options.options import SUPERVISED_VARIABLE
+from anchor.cli.options.options import SETTING_OPTIONS, SUPERVISED_VARIABLE
 from anchor.cli.serve import preflight
 from anchor.cli.serve.children import Child
 from anchor.cli.serve.logs import color_enabled
@@ -69,7 +69,7 @@ def self_command() -> list[str]:
 
 
 def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
-    """Return all of a node's settings as flags, so that no other source can override them.
+    """Return the flags that give a child these settings. It inherits no other source of options.
 
     Values include their units, so that the child does not repeat the missing-unit warning.
     ``peers`` are the addresses of all other nodes.
@@ -82,48 +82,12 @@ def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
         "host": node.host,
         "advertise": node.address,
         "http-advertise": node.http_address,
-        "election-timeout": f"{node.election_timeout_ms}ms",
-        "heartbeat": f"{node.heartbeat_ms}ms",
-        "request-timeout": f"{node.request_timeout_ms}ms",
-        "max-value-bytes": f"{node.max_value_bytes}B",
-        "max-sessions": node.max_sessions,
-        "snapshot-entries": node.snapshot_entries,
-        "snapshot-bytes": node.snapshot_bytes,
-        "snapshot-rate": node.snapshot_rate,
-        "quota-bytes": f"{node.quota_bytes}B",
-        "history": f"{node.history_ms}ms",
-        "history-bytes": f"{node.history_bytes}B",
-        "watch-progress-interval": f"{node.watch_progress_ms}ms",
-        "slow-threshold": f"{node.slow_threshold_ms}ms",
-        "stay-at-protocol": node.stay_at_protocol,
-        "log-level": node.log_level,
-        "log-format": "json" if node.log_format == "json" else "text",
     }
-    if node.backup_to is not None:
-        flags |= {
-            "backup-to": node.backup_to,
-            "backup-every": f"{node.backup_every_ms}ms",
-            "backup-keep": node.backup_keep,
-        }
-    if node.backup_continuous:
-        flags["backup-continuous"] = "yes"
-        flags["backup-verify-every"] = f"{node.backup_verify_every_ms}ms"
-    optional_flags = {
-        "allow-origin": ",".join(node.allow_origins),
-        "audit-reads": ",".join(node.audit_reads),
-        "no-ui": node.no_ui and "yes",
-        "remove-dead-after": node.remove_dead_after_ms and f"{node.remove_dead_after_ms}ms",
-        "backup-recipient": ",".join(node.backup_recipients),
-        "backup-then": shlex.join(node.backup_then),
-        "workers": node.workers,
-        "witness": node.witness,
-        "witness-ca": node.witness_ca,
-        "witness-token-file": node.witness_token_file,
-        "witness-cert": node.witness_cert,
-        "witness-key": node.witness_key,
-        "witness-hosts": ",".join(node.witness_hosts),
-    }
-    flags |= {name: value for name, value in optional_flags.items() if value}
+    for option in SETTING_OPTIONS:
+        value = getattr(node, option.setting)
+        if value != option.default:
+            flags[option.name] = option.format(value)
+    flags.setdefault("log-format", "text")  # a child writes to a pipe, where "auto" means JSON
     if node.credentials is not None:
         flags["secure"] = node.credentials.certificate.parent
     if peers:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pty
+import re
 import signal
 import socket
 import subprocess
@@ -17,9 +18,9 @@ from typing import TYPE_CHECKING, Self
 
 import pytest
 
+from anchor.cli.options.options import SETTING_OPTIONS
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
-from anchor.cli.parse.node import COMMON_SETTINGS
 from anchor.cli.serve.local_cluster import node_arguments, not_ready_reason
 from tests.cli.processes import ROOT, environment, read_until
 from tests.cluster.processes import wait_until_gone
@@ -414,7 +415,16 @@ def test_child_flags_reproduce_the_planned_settings() -> None:
     reparsed = parse_command_line(node_arguments(node, []), {}, "anchor")
     assert isinstance(reparsed, RunNode)
     assert reparsed.settings == node
-    assert {flag[2:].partition("=")[0] for flag in node_arguments(node, [])} >= {*COMMON_SETTINGS}
+    assert reparsed.warnings == ()
+
+
+@pytest.mark.parametrize(
+    "option", [each for each in SETTING_OPTIONS if each.default], ids=lambda each: each.name
+)
+def test_a_formatted_default_parses_to_the_same_value(option) -> None:
+    stated_in_help = re.findall(r"\(default ([\w.]+)", option.help)
+    for text in (option.format(option.default), *stated_in_help):
+        assert option.parse(text) == option.default
 
 
 def test_children_log_text_unless_json_is_requested() -> None:

@@ -27,7 +27,6 @@ from anchor.cli.options.options import (
     switch,
 )
 from anchor.cli.parse.actions import LocalPlan, Plan
-from anchor.cli.parse.node import COMMON_SETTINGS
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.cli.terminal.errors import fail
@@ -279,7 +278,7 @@ def _parse(line: CommandLine) -> Plan:
 
 def _witness_credentials(sources: Sources) -> WitnessCredentials:
     given = {
-        COMMON_SETTINGS[name]: sources.get(name) for name in sources.given if "witness" in name
+        each.setting: sources.get(each.name, each.default) for each in _NODE_OPTIONS if each.setting
     }
     return WitnessCredentials.from_settings(Settings("", 0, sources.get("dir"), **given))
 
