@@ -20,7 +20,6 @@ from anchor.cli.parse.sources import Sources, client_sources, credential_variabl
 from anchor.cli.parse.subcommands import (
     JSON_SUBCOMMANDS,
     SUBCOMMANDS,
-    WITH_JSON,
     CommandLine,
     Subcommand,
     connection_options,
@@ -113,7 +112,7 @@ def _errors(line: CommandLine, subcommand: Subcommand) -> Iterator[str]:
         yield f"{name}: usage: {SUBCOMMANDS[name].synopsis}"
     if not subcommand.is_read and "consistency" in flags.options:
         yield f"--consistency: applies to reads such as get, not to {name}"
-    if name not in WITH_JSON and "--json" in flags.switches:
+    if not SUBCOMMANDS[name].has_json and "--json" in flags.switches:
         yield f"--json: applies to {JSON_SUBCOMMANDS}, not to {name}"
     yield from subcommand.check(line)
 

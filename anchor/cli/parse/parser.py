@@ -16,6 +16,7 @@ from anchor.cli.parse.subcommands import (
     ALL_SUBCOMMANDS,
     JSON_SUBCOMMANDS,
     SUBCOMMANDS,
+    TASKS,
     CommandLine,
     load_local,
     takes_value,
@@ -92,7 +93,8 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
     """Return the plan for ``help``: the overview, a subcommand's help or a manual page."""
     command, *words = words or ("",)
     if command != "help" or not words:
-        return Show(_group_help(command) or overview(program))
+        names = {task: [entry.name for entry in entries] for task, entries in TASKS.items()}
+        return Show(_group_help(command) or overview(program, names))
     pages = manual.pages()
     name = " ".join(words).lower()
     if name in pages or name in manual.MOVED_PAGES:  # a subcommand of that name still has --help

@@ -1,6 +1,6 @@
 """The table of subcommands, and the classes with which a module declares its subcommands.
 
-The table has only what the top-level help shows. The options, checks and handler of a subcommand
+The table has only what the top-level parser needs. The options, checks and handler of a subcommand
 are in the ``SUBCOMMANDS`` of its module in :mod:`anchor.cli.commands`, which is imported on demand.
 A node therefore imports no such module, and a subcommand only its own.
 """
@@ -24,7 +24,7 @@ from anchor.cli.options.options import (
     Option,
 )
 from anchor.cli.parse.actions import Plan, RunSubcommand, UsageErrors
-from anchor.conventions.text import printable
+from anchor.conventions.text import joined, printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -38,90 +38,127 @@ class Entry(NamedTuple):
     module: str
     synopsis: str
     summary: str
+    has_json: bool = False
+    """Whether a client subcommand takes ``--json``."""
+    is_local: bool = False
+    """Whether it has its own plan, and is declared with ``LocalSubcommand``, not ``Subcommand``."""
 
-
-def _by_name(*entries: Entry) -> dict[str, Entry]:
-    return {
-        " ".join(takewhile(_NAME_WORD.fullmatch, entry.synopsis.split())): entry
-        for entry in entries
-    }
+    @property
+    def name(self) -> str:
+        """The words that select the subcommand."""
+        return " ".join(takewhile(_NAME_WORD.fullmatch, self.synopsis.split()))
 
 
 _NAME_WORD = re.compile("[a-z]+")
 
-# Each of these sends requests to a cluster, and is declared with a ``Subcommand``.
-SUBCOMMANDS = _by_name(
-    Entry("read_write.keys", "get KEY", "print a key's value, or those of a prefix"),
-    Entry("read_write.keys", "put KEY [VALUE]", "set a key's value"),
-    Entry("read_write.edit", "edit KEY", "edit a key's value in $VISUAL or $EDITOR"),
-    Entry("read_write.keys", "del KEY", "delete a key, or all keys with a prefix"),
-    Entry("read_write.keys", "ls [PREFIX]", "list all keys, or the keys with a prefix"),
-    Entry("changes.history", "log [PREFIX]", "show who changed which keys, and when"),
-    Entry("changes.history", "diff [PREFIX] --from POINT", "compare keys at two points in history"),
-    Entry("changes.undo", "undo REVISION|FIRST-LAST", "take back a change"),
-    Entry("changes.undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
-    Entry(
-        "changes.compact", "compact [--to POINT] [--erase]", "discard history, or erase old values"
+# The subcommands by task, in the order of the top-level help.
+TASKS = {
+    "Read and write": (
+        Entry("read_write.keys", "get KEY", "print a key's value, or those of a prefix",
+              has_json=True),
+        Entry("read_write.keys", "put KEY [VALUE]", "set a key's value"),
+        Entry("read_write.edit", "edit KEY", "edit a key's value in $VISUAL or $EDITOR"),
+        Entry("read_write.keys", "del KEY", "delete a key, or all keys with a prefix"),
+        Entry("read_write.keys", "ls [PREFIX]", "list all keys, or the keys with a prefix",
+              has_json=True),
+        Entry("read_write.watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
+        Entry("read_write.txn", "txn [FILE]", "run an atomic, conditional transaction"),
     ),
-    Entry("read_write.watch", "watch KEY [-- COMMAND...]", "print changes, or run a command"),
-    Entry("configure.exec", "exec PREFIX... -- COMMAND...", "run a command with keys as variables"),
-    Entry("coordinate.lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
-    Entry("coordinate.lock", "elect NAME -- COMMAND...", "run a command while elected"),
-    Entry("coordinate.locks", "locks [PREFIX]", "show who holds locks, and how many wait"),
-    Entry("coordinate.cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
-    Entry("configure.sync", "sync PREFIX... --to PATH [-- COMMAND...]", "keep a file up to date"),
-    Entry("configure.rollout", "rollout [NAME] [--wait TIME]", "show, await or retry a rollout"),
-    Entry("discover.register", "register NAME ADDRESS [-- COMMAND...]", "announce a service"),
-    Entry("discover.services", "services [NAME [ADDRESS]]", "list instances, or take one out"),
-    Entry("read_write.txn", "txn [FILE]", "run an atomic, conditional transaction"),
-    Entry("import_export", "import FILE", "write many keys from a file or a directory"),
-    Entry("import_export", "export [FILE]", "write keys to a file or a directory"),
-    Entry("monitor.status", "status", "show the status of each endpoint"),
-    Entry("monitor.status", "ready [--wait TIME]", "check that nodes are ready to serve"),
-    Entry("monitor.du", "du [PREFIX]", "show which prefixes and keys use the space"),
-    Entry("monitor.top", "top [PREFIX]", "show the busiest keys, prefixes and clients"),
-    Entry("monitor.slow", "slow", "show recent slow requests and their stages"),
-    Entry("monitor.doctor", "doctor", "check the cluster and suggest fixes"),
-    Entry("monitor.bench", "bench", "run a short load test"),
-    Entry("cluster.members", "members", "list the members as the leader sees them"),
-    Entry("cluster.members", "member add ID ADDR", "add a node to the cluster"),
-    Entry("cluster.members", "member remove ID", "remove a member from the cluster"),
-    Entry("cluster.members", "member promote ID", "promote a learner to voter"),
-    Entry("cluster.members", "leader", "print the current leader"),
-    Entry("cluster.members", "leader transfer [ID]", "transfer leadership to another node"),
-    Entry("cluster.witness", "witness status", "show each member's view of the witness"),
-    Entry("cluster.witness", "witness set LOCATION", "add or replace the witness"),
-    Entry("cluster.witness", "witness reset", "give the witness a new record"),
-    Entry("cluster.witness", "witness remove", "remove the witness"),
-    Entry("backups.backup", "backup confirm", "accept an emptied or replaced backup location"),
-    Entry("access.users", "token new NAME", "create an authentication token for a user"),
-    Entry("access.users", "token list", "list tokens with their user, expiry and label"),
-    Entry("access.users", "token revoke ID", "revoke a token immediately on all nodes"),
-    Entry("access.users", "user list", "list users and their permissions"),
-    Entry("access.users", "user show NAME", "print a user's permissions, one per line"),
-    Entry("access.users", "user grant NAME", "grant permissions to a user"),
-    Entry("access.users", "user revoke NAME", "revoke permissions from a user"),
-    Entry("access.users", "user remove NAME", "delete a user and its tokens"),
-)
+    "Load and save": (
+        Entry("import_export", "import FILE", "write many keys from a file or a directory"),
+        Entry("import_export", "export [FILE]", "write keys to a file or a directory"),
+    ),
+    "Configure programs": (
+        Entry("configure.exec", "exec PREFIX... -- COMMAND...",
+              "run a command with keys as variables"),
+        Entry("configure.sync", "sync PREFIX... --to PATH [-- COMMAND...]",
+              "keep a file up to date"),
+        Entry("configure.rollout", "rollout [NAME] [--wait TIME]", "show, await or retry a rollout",
+              has_json=True),
+    ),
+    "Discover services": (
+        Entry("discover.register", "register NAME ADDRESS [-- COMMAND...]", "announce a service"),
+        Entry("discover.services", "services [NAME [ADDRESS]]", "list instances, or take one out",
+              has_json=True),
+    ),
+    "See and undo changes": (
+        Entry("changes.history", "log [PREFIX]", "show who changed which keys, and when",
+              has_json=True),
+        Entry("changes.history", "diff [PREFIX] --from POINT",
+              "compare keys at two points in history", has_json=True),
+        Entry("changes.undo", "undo REVISION|FIRST-LAST", "take back a change"),
+        Entry("changes.undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
+        Entry("changes.compact", "compact [--to POINT] [--erase]",
+              "discard history, or erase old values"),
+    ),
+    "Coordinate": (
+        Entry("coordinate.lock", "lock NAME -- COMMAND...", "run a command while holding a lock"),
+        Entry("coordinate.lock", "elect NAME -- COMMAND...", "run a command while elected"),
+        Entry("coordinate.locks", "locks [PREFIX]", "show who holds locks, and how many wait",
+              has_json=True),
+        Entry("coordinate.cron", "cron NAME SCHEDULE -- COMMAND...", "run a command on a schedule"),
+    ),
+    "Monitor": (
+        Entry("monitor.dashboard", "dashboard", "monitor a cluster in this terminal",
+              is_local=True),
+        Entry("monitor.status", "status", "show the status of each endpoint", has_json=True),
+        Entry("monitor.status", "ready [--wait TIME]", "check that nodes are ready to serve"),
+        Entry("monitor.doctor", "doctor", "check the cluster and suggest fixes", has_json=True),
+        Entry("monitor.top", "top [PREFIX]", "show the busiest keys, prefixes and clients",
+              has_json=True),
+        Entry("monitor.du", "du [PREFIX]", "show which prefixes and keys use the space",
+              has_json=True),
+        Entry("monitor.slow", "slow", "show recent slow requests and their stages", has_json=True),
+        Entry("monitor.bench", "bench", "run a short load test", has_json=True),
+    ),
+    "Change the cluster": (
+        Entry("cluster.members", "members", "list the members as the leader sees them",
+              has_json=True),
+        Entry("cluster.members", "member add ID ADDR", "add a node to the cluster"),
+        Entry("cluster.members", "member remove ID", "remove a member from the cluster"),
+        Entry("cluster.members", "member promote ID", "promote a learner to voter"),
+        Entry("cluster.members", "leader", "print the current leader", has_json=True),
+        Entry("cluster.members", "leader transfer [ID]", "transfer leadership to another node"),
+        Entry("cluster.witness", "witness status", "show each member's view of the witness",
+              has_json=True),
+        Entry("cluster.witness", "witness set LOCATION", "add or replace the witness"),
+        Entry("cluster.witness", "witness reset", "give the witness a new record"),
+        Entry("cluster.witness", "witness remove", "remove the witness"),
+    ),
+    "Back up": (
+        Entry("backups.snapshot", "snapshot save|info|restore", "back up and restore all data",
+              is_local=True),
+        Entry("backups.backup", "backup confirm", "accept an emptied or replaced backup location"),
+        Entry("backups.recover", "recover --dir PATH", "recover after permanent loss of quorum",
+              is_local=True),
+    ),
+    "Control access": (
+        Entry("access.secure", "secure new|add|renew|admin", "manage TLS certificates",
+              is_local=True),
+        Entry("access.users", "user list", "list users and their permissions"),
+        Entry("access.users", "user show NAME", "print a user's permissions, one per line"),
+        Entry("access.users", "user grant NAME", "grant permissions to a user"),
+        Entry("access.users", "user revoke NAME", "revoke permissions from a user"),
+        Entry("access.users", "user remove NAME", "delete a user and its tokens"),
+        Entry("access.users", "token new NAME", "create an authentication token for a user"),
+        Entry("access.users", "token list", "list tokens with their user, expiry and label",
+              has_json=True),
+        Entry("access.users", "token revoke ID", "revoke a token immediately on all nodes"),
+    ),
+    "Install": (
+        Entry("installation.install", "install --id NAME", "install a node as a systemd service",
+              is_local=True),
+        Entry("installation.uninstall", "uninstall", "remove the service and keep its data",
+              is_local=True),
+        Entry("installation.completion", "completion bash|zsh|fish",
+              "print a shell completion script", is_local=True),
+    ),
+}  # fmt: skip
 
-# Each of these has its own plan, and is declared with a ``LocalSubcommand``.
-LOCAL_SUBCOMMANDS = _by_name(
-    Entry("monitor.dashboard", "dashboard", "monitor a cluster in this terminal"),
-    Entry("backups.snapshot", "snapshot save|info|restore", "back up and restore all data"),
-    Entry("backups.recover", "recover --dir PATH", "recover after permanent loss of quorum"),
-    Entry("access.secure", "secure new|add|renew|admin", "manage TLS certificates"),
-    Entry("installation.install", "install --id NAME", "install a node as a systemd service"),
-    Entry("installation.uninstall", "uninstall", "remove the service and keep its data"),
-    Entry("installation.completion", "completion bash|zsh|fish", "print a shell completion script"),
-)
-
-ALL_SUBCOMMANDS = SUBCOMMANDS | LOCAL_SUBCOMMANDS
-
-# The client subcommands that take --json. Usage errors list them in this order.
-WITH_JSON = ("get", "ls", "log", "diff", "du", "top", "slow", "doctor", "bench", "witness status",
-             "status", "members", "leader", "locks", "rollout", "services",
-             "token list")  # fmt: skip
-JSON_SUBCOMMANDS = f"{', '.join(WITH_JSON[:-1])} and {WITH_JSON[-1]}"
+ALL_SUBCOMMANDS = {entry.name: entry for entries in TASKS.values() for entry in entries}
+SUBCOMMANDS = {name: entry for name, entry in ALL_SUBCOMMANDS.items() if not entry.is_local}
+LOCAL_SUBCOMMANDS = {name: entry for name, entry in ALL_SUBCOMMANDS.items() if entry.is_local}
+JSON_SUBCOMMANDS = joined([name for name, entry in SUBCOMMANDS.items() if entry.has_json])
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,12 +280,12 @@ def connection_options(subcommand: Subcommand) -> list[Option]:
 def syntax_of(name: str) -> Syntax:
     """Return all flags of a subcommand, except ``--help``."""
     entry = ALL_SUBCOMMANDS[name]
-    if name in LOCAL_SUBCOMMANDS:
+    if entry.is_local:
         return replace(load_local(name).syntax, summary=entry.summary)
     subcommand = load(name)
     return Syntax(
         (*subcommand.options, *connection_options(subcommand), NODE_CONFIG_OPTION),
-        (*subcommand.switches, JSON_SWITCH) if name in WITH_JSON else subcommand.switches,
+        (*subcommand.switches, JSON_SWITCH) if entry.has_json else subcommand.switches,
         entry.summary,
         takes_path="FILE" in entry.synopsis,
     )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.usage import manual
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from anchor.cli.options.options import Option
 
@@ -48,20 +48,6 @@ Manual (read a page with: {program} help NAME; 'help flags' has all flags)
 {pages}
 """
 
-_TASKS = {
-    "Read and write": "get put edit del ls watch txn",
-    "Load and save": "import export",
-    "Configure programs": "exec sync rollout",
-    "Discover services": "register services",
-    "See and undo changes": "log diff undo revert compact",
-    "Coordinate": "lock elect locks cron",
-    "Monitor": "dashboard status ready doctor top du slow bench",
-    "Change the cluster": "members member leader witness",
-    "Back up": "snapshot backup recover",
-    "Control access": "secure user token",
-    "Install": "install uninstall completion",
-}
-
 
 def program_name(argv0: str) -> str:
     """Return the command that a user would type to run this program, given ``sys.argv[0]``."""
@@ -76,9 +62,12 @@ def program_name(argv0: str) -> str:
         return str(path)
 
 
-def overview(program: str) -> str:
-    """Return the top-level ``--help`` text."""
-    tasks = format_columns((task, ", ".join(names.split())) for task, names in _TASKS.items())
+def overview(program: str, names_by_task: Mapping[str, Iterable[str]]) -> str:
+    """Return the top-level ``--help`` text, which lists the first word of each subcommand."""
+    tasks = format_columns(
+        (task, ", ".join(dict.fromkeys(name.split()[0] for name in names)))
+        for task, names in names_by_task.items()
+    )
     pages = format_columns(manual.pages().items())
     text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=EXIT_CODES, pages=pages)
     return text.rstrip()
