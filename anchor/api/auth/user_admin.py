@@ -134,16 +134,13 @@ class UserAdmin:
             changes = compute(accounts)
             if not changes:
                 return
-            is_supported = self._store.state.supports(COMPACTION_PERMISSION_PROTOCOL)
+            supports = self._store.state.supports
+            is_supported = supports(COMPACTION_PERMISSION_PROTOCOL)
             if not is_supported and accounts.changed(changes).grants_compaction:
                 raise UpgradeInProgress  # an older member would deny this user everything
-            if _adds_extended_name(accounts, changes) and not self._store.state.supports(
-                ANY_NAME_PROTOCOL
-            ):
+            if _adds_extended_name(accounts, changes) and not supports(ANY_NAME_PROTOCOL):
                 raise UpgradeInProgress  # an older member would reject this user's logins
-            if self._store.state.supports(
-                UNIQUE_IDS_PROTOCOL
-            ):  # an older member knows owners only by name
+            if supports(UNIQUE_IDS_PROTOCOL):  # an older member knows owners only by name
                 changes = changes | accounts.identity_changes(changes)
             command = encode_command(SetAccess(accounts.version, tuple(changes.items())))
             try:

@@ -198,9 +198,8 @@ class AuthService:
             if request.name in accounts.users:
                 raise server_error(Code.FAILED_PRECONDITION, "user name already exists")
             # An older member would take the marker for a password, and let root lock everyone out.
-            is_unsafe = request.name == ROOT and not self._context.store.state.supports(
-                LOGIN_RULES_PROTOCOL
-            )
+            state = self._context.store.state
+            is_unsafe = request.name == ROOT and not state.supports(LOGIN_RULES_PROTOCOL)
             stored = "" if is_unsafe and password_hash == NO_PASSWORD else password_hash
             return _user_record(request.name, User(password=stored))
 
