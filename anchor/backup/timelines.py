@@ -17,7 +17,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.locations import LocationError, Problem
-from anchor.backup.locations.backups import Holdings, backups_in, holdings_in, short_id
+from anchor.backup.locations.backups import NewestBackups, backups_in, newest_backups_in, short_id
 from anchor.backup.segments import (
     GapRecord,
     gap_name,
@@ -196,7 +196,7 @@ class Survey(NamedTuple):
     marker: Marker | None = None
     # These two are about all timelines of the cluster.
     last_timeline: int = 1
-    holdings: Holdings = Holdings()
+    newest_backups: NewestBackups = NewestBackups()
     closing_backup: Head = NO_HEAD  # the first after the newest gap
 
     @property
@@ -245,7 +245,7 @@ def survey(location: Location, timeline: str, known_index: int, dropped_index: i
         last_start,
         marker,
         max([1, *(number_of(each.cluster) for each in in_cluster)]),
-        holdings_in(location, objects, cluster_of(timeline)),
+        newest_backups_in(location, objects, cluster_of(timeline)),
         next((each for each in backups if each.log_index >= gap.log_index), NO_HEAD),
     )
 

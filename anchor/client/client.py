@@ -255,7 +255,8 @@ class Client(Closing):
     ticks = _delegated(_Operations.ticks)
 
     status = _blocking(_Operations.status)
-    see_that_it_works = _blocking(_Operations.see_that_it_works)
+    ping = _blocking(_Operations.ping)
+    see_that_it_works = ping  # The name is released.
     why_not_ready = _blocking(_Operations.why_not_ready)
     events = _blocking(_Operations.events)
     members = _blocking(_Operations.members)
@@ -270,4 +271,4 @@ class Client(Closing):
     _call = _blocking(_Operations._call)  # noqa: SLF001 - lets subclasses send other requests
     _send_once = _blocking(_Operations._send_once)  # noqa: SLF001 - for the diagnostics
     _open_session = _blocking(_Operations._open_session)  # noqa: SLF001 - for rollouts and load tests
-    _lock_queue = _delegated(_Operations.lines_of)  # for rollouts
+    _lock_queue = _delegated(_Operations.lock_queue)  # for rollouts

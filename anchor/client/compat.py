@@ -11,6 +11,7 @@ import sys
 
 from anchor.client import connections, sync_io
 from anchor.client.core import backoff, lock_queue, retry
+from anchor.client.discovery import plan
 
 _PREFIX = "anchor.client."
 
@@ -74,7 +75,7 @@ RENAMED = {
     "Broken": "ConnectionBroken",
     "CALLS_AT_ONCE": "MAX_CONCURRENT_CALLS",
     "Calls": "RetryingCaller",
-    "Claim": "Record",
+    "Claim": "RegistrationState",
     "Connections": "ConnectionPool",
     "Followed": "EventSource",
     "Following": "ResumingWatch",
@@ -98,6 +99,7 @@ RENAMED = {
     "RECOGNIZES_SINCE_PROTOCOL": "DEDUPLICATION_PROTOCOL",
     "RENEW_SHARE": "RENEW_FRACTION",
     "RESERVE": "RESERVE_FRACTION",
+    "Record": "RegistrationState",
     "Resending": "RetrySafety",
     "SAFE_SHARE": "SAFE_FRACTION",
     "SHARE": "ATTEMPT_FRACTION",
@@ -106,6 +108,7 @@ RENAMED = {
     "Sessions": "SessionPool",
     "Settle": "Send",
     "Span": "TimeBudget",
+    "Step": "Plan",
     "Succession": "LeaderObserver",
     "TTL_SECONDS_MAX": "MAX_TTL_SECONDS",
     "UNMARKED_SECONDS": "SESSION_PROBE_SECONDS",
@@ -141,5 +144,6 @@ def install() -> None:
         setattr(retry, name, getattr(backoff, name))
     for names in map(vars, modules.values()):
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
+    vars(plan)["Found"] = plan.StoredKey
     vars(connections)["connect"] = sync_io.connect
     vars(modules[_PREFIX + "core.lock_protocol"])["Line"] = lock_queue.QueueSnapshot

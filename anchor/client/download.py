@@ -72,7 +72,7 @@ def _start_download(client: Client, endpoint: str, request: Request, remaining: 
     try:
         connection.send_request(request, deadline)
         if not is_only and not connection.timed.wait_readable(SILENCE_SECONDS):
-            client.see_that_it_works(endpoint)
+            client.ping(endpoint)
         response = connection.getresponse()
         if response.status != 200:  # raises the response's error
             with response:

@@ -110,7 +110,7 @@ class Watch(_Events[Change]):
         """The revision up to which all changes were delivered."""
         return self._source.revision
 
-    def begin_anew(self) -> None:
+    def restart(self) -> None:
         """After Compacted, restart at the current revision, which ``revision`` then reports.
 
         Waits indefinitely for an unavailable cluster, and raises only permanent errors.
@@ -118,6 +118,8 @@ class Watch(_Events[Change]):
         detect_fork()
         with self._reading:
             run_sync(self._source.restart())
+
+    begin_anew = restart  # The name is released.
 
 
 class Leaders(_Events[Leader]):

@@ -107,7 +107,7 @@ class Election:
         Check ``lost`` on the result while leading, and call its ``release``, or ``resign``, to step
         down. The other arguments are those of ``Client.lock``.
         """
-        protocol = self._operations.holding(self._name, value, self._ttl)
+        protocol = self._operations.lock_protocol(self._name, value, self._ttl)
         leadership = Leadership(protocol, wait, on_lost)
         leadership.acquire()
         self._leadership = leadership
@@ -121,7 +121,7 @@ class Election:
 
     def leader(self) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return leader_of(run_sync(self._operations.lines_of(self._name).first()))
+        return leader_of(run_sync(self._operations.lock_queue(self._name).first()))
 
     def observe(self) -> Leaders:
         """Return an iterator that yields the current leader, then each new one."""

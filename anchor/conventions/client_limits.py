@@ -63,7 +63,7 @@ class LimitUse(NamedTuple):
         )
 
 
-class Holdings:
+class ClientCounts:
     """Counts what each client holds of one limit."""
 
     def __init__(self) -> None:

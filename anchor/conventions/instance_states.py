@@ -3,18 +3,18 @@
 Other tools take every key below the services' root for a healthy instance. So what else is known of
 ``services/web/ID`` is below ``instance-states/services/web/ID/``:
 
-``record``       A ``Note`` of the last change of health. A graceful stop deletes it. It outlives
-                 the session, and has a long TTL, which the registration rarely refreshes.
+``record``       A ``StateRecord`` of the last change of health. A graceful stop deletes it. It
+                 outlives the session, and has a long TTL, which the registration rarely refreshes.
 ``standby``      An empty key that is on the session in place of the instance's key. It tells a
                  failing instance from a lost one, and its deletion wakes the registration.
-``maintenance``  An operator's ``Note``. To end maintenance, the operator writes ``ENDING`` with a
-                 short TTL, so that the instance does not look lost until it has noticed.
+``maintenance``  An operator's ``StateRecord``. To end maintenance, the operator writes ``ENDING``
+                 with a short TTL, so that the instance does not look lost until it has noticed.
 
 The first row that applies gives the state. An instance without any key was stopped.
 
 ==========================  ===========
 the instance's key          healthy
-a note of maintenance       maintenance
+a maintenance key           maintenance
 a failure, and ``standby``  failing
 a record, and ``ENDING``    maintenance
 a record                    lost
@@ -54,8 +54,8 @@ class StateKeys(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Note:
-    """The value of a record or of a maintenance key. ``since`` is by its writer's clock."""
+class StateRecord:
+    """The value of a record key or maintenance key. ``since`` is by its writer's clock."""
 
     instance: Instance
     state: str
@@ -65,7 +65,7 @@ class Note:
     ttl_seconds: float = TTL_SECONDS
 
     def encode(self) -> bytes:
-        """Return the note as a JSON object, which includes the value of the instance's key."""
+        """Return the record as a JSON object, which includes the value of the instance's key."""
         value = instances.encode(self.instance, self.instance.since or self.since)
         fields = {
             "state": self.state,
@@ -120,14 +120,16 @@ def instance_key(key: bytes) -> bytes | None:
     return owner if key in state_keys(owner) else None
 
 
-def parse_note(key: bytes, value: bytes | None, prefix: bytes | None = None) -> Note | None:
-    """Parse a note about the instance with ``key``. Return None if it is absent or malformed."""
+def parse_record(
+    key: bytes, value: bytes | None, prefix: bytes | None = None
+) -> StateRecord | None:
+    """Parse a record about the instance with ``key``. Return None if it is absent or malformed."""
     if not value or len(value) > 2 * instances.MAX_VALUE_BYTES:
         return None
     try:
         fields = json.loads(value)
         encoded = json.dumps(fields["instance"], ensure_ascii=False).encode()
-        return Note(
+        return StateRecord(
             instances.parse(key, encoded, prefix),
             str(fields["state"]),
             datetime.fromisoformat(fields["since"]).astimezone(UTC),
@@ -164,17 +166,19 @@ def _state_of(  # noqa: PLR0911 - one for each row of the table
             return None
         return InstanceState(key, instance, HEALTHY, instance.since)
     names = state_keys(key)
-    if note := parse_note(key, keys.get(names.maintenance), root):
-        return InstanceState(key, note.instance, MAINTENANCE, note.since, note.output)
-    if not (note := parse_note(key, keys.get(names.record), root)):
+    if record := parse_record(key, keys.get(names.maintenance), root):
+        return InstanceState(key, record.instance, MAINTENANCE, record.since, record.output)
+    if not (record := parse_record(key, keys.get(names.record), root)):
         return None
-    if note.state == FAILING and names.standby in keys:
-        return InstanceState(key, note.instance, FAILING, note.since, note.output, note.was_healthy)
+    if record.state == FAILING and names.standby in keys:
+        return InstanceState(
+            key, record.instance, FAILING, record.since, record.output, record.was_healthy
+        )
     if keys.get(names.maintenance) == ENDING:
-        return InstanceState(key, note.instance, MAINTENANCE, None, "the maintenance is ending")
-    since = left_at.get(key) if note.state == HEALTHY else note.since
+        return InstanceState(key, record.instance, MAINTENANCE, None, "the maintenance is ending")
+    since = left_at.get(key) if record.state == HEALTHY else record.since
     return InstanceState(
-        key, note.instance, LOST, since, note.output, note.was_healthy, note.ttl_seconds
+        key, record.instance, LOST, since, record.output, record.was_healthy, record.ttl_seconds
     )
 
 

@@ -1,5 +1,5 @@
 """Service discovery for any program.
 
-``registrar`` does the work of ``register``: it keeps an instance's key while the instance is
+``agent`` does the work of ``register``: it keeps an instance's key while the instance is
 healthy, and drains it before it stops. ``maintenance`` has an operator's actions on an instance.
 """

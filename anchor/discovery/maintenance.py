@@ -12,8 +12,8 @@ from anchor.conventions.instance_states import (
     HEALTHY,
     LOST,
     MAINTENANCE,
-    Note,
-    parse_note,
+    StateRecord,
+    parse_record,
     state_keys,
     states_of,
 )
@@ -41,7 +41,7 @@ class InstanceControl:
 
     def start_maintenance(self, reason: str) -> None:
         """Remove the instance's key, and keep its registration from writing it again."""
-        instance, record = self._found.instance, self._note(self._names.record)
+        instance, record = self._found.instance, self._record(self._names.record)
         has_own_record = record is not None and record.instance.since == instance.since
         if self._found.state == HEALTHY and not has_own_record:
             raise StateError(
@@ -49,13 +49,13 @@ class InstanceControl:
                 f"tool, or may not write {self._names.record.decode(errors='replace')}; upgrade it "
                 "or extend its grant, or else stop it"
             )
-        note = Note(instance, MAINTENANCE, datetime.now(UTC), reason)
-        put = Key(self._names.maintenance).put(note.encode())
+        record = StateRecord(instance, MAINTENANCE, datetime.now(UTC), reason)
+        put = Key(self._names.maintenance).put(record.encode())
         self._write(f"maintenance: {reason[:200]}", put, Key(self._key).delete())
 
     def end_maintenance(self) -> None:
         """Let the registration write its key at its next renewal, if the instance is healthy."""
-        if self._note(self._names.maintenance):
+        if self._record(self._names.maintenance):
             put = Key(self._names.maintenance).put(ENDING, ttl=ENDING_SECONDS)
             self._write("the maintenance has ended", put, Key(self._names.standby).delete())
 
@@ -68,8 +68,8 @@ class InstanceControl:
             )
         self._write("the instance was forgotten", *(Key(each).delete() for each in self._names))
 
-    def _note(self, name: bytes) -> Note | None:
-        return parse_note(self._key, self._values.get(name))
+    def _record(self, name: bytes) -> StateRecord | None:
+        return parse_record(self._key, self._values.get(name))
 
     def _write(self, message: str, *operations: Json) -> None:
         # The standby key is left out, because it appears just after maintenance has started.

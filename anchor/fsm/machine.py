@@ -205,7 +205,7 @@ class StateMachine(KeyReader):
 
     def session_use(self, max_sessions: int) -> LimitUse:
         """Return the report on the sessions that cannot be evicted, including prepared ones."""
-        return self._sessions.holdings.use("sessions", max_sessions)
+        return self._sessions.counts.use("sessions", max_sessions)
 
     def session(self, number: int) -> SessionInfo | None:
         """Return the session with this number, or None."""

@@ -35,7 +35,11 @@ MIN_REVISIONS_KEPT = 10_000
 """This many recent revisions are kept regardless of age, so a quiet store keeps its history."""
 
 MAX_COMPACTIONS = 8
-"""The most commands in flight. Each removes as much as one member's round of writes adds."""
+"""The maximum number of compaction commands that the leader proposes at once.
+
+One command removes up to ``MAX_TRIMMED_BYTES`` of history, about what one member's writes can add
+while it commits. So the leader needs several to keep up with writes through all members.
+"""
 
 
 class AutoCompactor:

@@ -265,9 +265,9 @@ class BlockingWatch:
         """Close the iterator."""
         self._loop.run(self._watch.close())
 
-    def begin_anew(self) -> None:
+    def restart(self) -> None:
         """Restart after Compacted."""
-        self._loop.run(self._watch.begin_anew())
+        self._loop.run(self._watch.restart())
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

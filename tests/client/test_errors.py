@@ -11,7 +11,7 @@ from anchor.client import BadCredentials, Client, ClientError, Refused, Unreacha
 from tests.client.fakes import Act, FakeNode, Reply, problem
 
 CALLS = [
-    lambda client: client.see_that_it_works(client.endpoints[0]),
+    lambda client: client.ping(client.endpoints[0]),
     lambda client: client.status(client.endpoints[0]),
     lambda client: client.why_not_ready(client.endpoints[0]),
     lambda client: client.events(client.endpoints[0]),
@@ -42,7 +42,7 @@ def test_broken_connection_raises_an_exported_error(act, virtual_sleep):
 
 def test_connection_broken_is_caught_by_its_old_and_new_names(closed_endpoint):
     with Client(closed_endpoint) as client, pytest.raises(Unreachable) as caught:
-        client.see_that_it_works(closed_endpoint)
+        client.ping(closed_endpoint)
     assert caught.type is anchor.client.ConnectionBroken is connections.Broken
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)  # noqa: S301
 
@@ -50,12 +50,12 @@ def test_connection_broken_is_caught_by_its_old_and_new_names(closed_endpoint):
 @pytest.mark.parametrize("reply", [Act.SERVE, problem(403, "forbidden"), Reply(502)])
 def test_any_response_shows_that_an_endpoint_works(reply):
     with FakeNode(lambda _: reply) as node, Client(node.endpoint) as client:
-        assert client.see_that_it_works(node.endpoint) is True
+        assert client.ping(node.endpoint) is True
 
 
 def test_check_that_was_never_sent_does_not_pass(closed_endpoint, tmp_path):
     with Client(closed_endpoint, ca=tmp_path / "missing") as client, pytest.raises(BadCredentials):
-        client.see_that_it_works(closed_endpoint)
+        client.ping(closed_endpoint)
 
 
 def test_error_for_any_method_on_a_key_is_refused():

@@ -256,11 +256,11 @@ def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch(
         assert next(watch).revision == 4
         with pytest.raises(Compacted):
             next(watch)
-        watch.begin_anew()
+        watch.restart()
         assert (watch.revision, len(lost)) == (70, 1)
         assert next(watch).revision == 71
         watch.close()
-        watch.begin_anew()
+        watch.restart()
         assert list(watch) == []
 
 

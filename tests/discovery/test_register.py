@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client
-from anchor.conventions.instance_states import parse_note, state_keys
-from anchor.discovery.registrar import ECHO_SECONDS
+from anchor.conventions.instance_states import parse_record, state_keys
+from anchor.discovery.agent import ECHO_SECONDS
 from tests.api.serving import serving
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run
@@ -82,7 +82,7 @@ class Service:
 
     def record(self):
         key = self.key.encode()
-        return parse_note(key, self.client.get(state_keys(key).record))
+        return parse_record(key, self.client.get(state_keys(key).record))
 
     def wait_for_removal(self, message):
         eventually("the key is gone", lambda: self.client.get(self.key) is None)

@@ -6,7 +6,7 @@ import pytest
 
 from anchor.client import ConfigTimeout
 from anchor.client.discovery import manager
-from anchor.conventions.instance_states import parse_note, state_keys
+from anchor.conventions.instance_states import parse_record, state_keys
 from tests.cli.in_process import anchor, app, client, endpoint
 from tests.cli.processes import run
 from tests.waiting import READY_SECONDS, eventually
@@ -53,7 +53,7 @@ def web(anchor, client, app, monkeypatch):
 def test_a_failing_instance_is_shown_but_not_to_scripts(web, client):
     with web.register(healthy=False) as one:
         web.wait_for("failing", "not healthy yet")
-        assert not parse_note(web.key, client.get(web.record)).was_healthy
+        assert not parse_record(web.key, client.get(web.record)).was_healthy
         one.set_healthy(True)
         web.wait_for("healthy")
         one.set_healthy(False, "no disk")

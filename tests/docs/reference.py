@@ -106,7 +106,9 @@ def members(cls):
     found.pop("forked", None)  # The client calls it after a fork.
     for name, member in found.items():
         if not name.startswith("_") and inspect.isfunction(member):
-            yield item(call(name, member), summary(member))
+            is_alias = member.__name__ != name and found.get(member.__name__) is member
+            text = f"Another name for `{member.__name__}`." if is_alias else summary(member)
+            yield item(call(name, member), text)
         elif not name.startswith("_") and isinstance(member, property):
             yield item(name, summary(member))
 

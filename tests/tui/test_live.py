@@ -12,7 +12,7 @@ import pytest
 
 from anchor.client import Client, PreconditionFailed
 from anchor.conventions import rollouts
-from anchor.conventions.instance_states import Note, state_keys
+from anchor.conventions.instance_states import StateRecord, state_keys
 from anchor.conventions.instances import Instance
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
@@ -90,7 +90,7 @@ def test_edits_keep_the_expiry_and_services_are_shown_even_without_a_quorum(tmp_
             shows(live, "no such key")
 
             client.put("services/api/1", '{"host": "127.0.0.1", "port": 80}')
-            note = Note(Instance("db", "1", "127.0.0.1", 81), "healthy", datetime.now(UTC))
+            note = StateRecord(Instance("db", "1", "127.0.0.1", 81), "healthy", datetime.now(UTC))
             client.put(state_keys(b"services/db/1").record, note.encode())
             status = rollouts.Status("a", rollouts.FAILED, error="bad template")
             client.put("rollouts/shop/hosts/a", rollouts.encode(status))

@@ -18,7 +18,7 @@ import gevent
 
 from anchor.api.net.connection import IDLE
 from anchor.api.net.connection_context import SWEEP_SECONDS, ConnectionContext
-from anchor.conventions.client_limits import Holdings, admits, reserve, small_share
+from anchor.conventions.client_limits import ClientCounts, admits, reserve, small_share
 from anchor.event_loop import aligned_timers
 from anchor.event_loop.yielding import yield_to_loop
 
@@ -45,7 +45,7 @@ class Connections(ConnectionContext):
         super().__init__(limits)
         self._clock_read_at = time.monotonic()
         self._open: set[Connection] = set()
-        self._holdings = Holdings()  # of the open connections that are not on probation
+        self._counts = ClientCounts()  # of the open connections that are not on probation
         self._probation: dict[Connection, float] = {}  # with its end, oldest first
         self._reserve = min(reserve(limits.max_connections), limits.max_reserve_connections)
 
@@ -55,7 +55,7 @@ class Connections(ConnectionContext):
     def add(self, connection: Connection) -> None:
         """Count a new connection for its client, regardless of the limit."""
         self._open.add(connection)
-        self._holdings.add(connection.client)
+        self._counts.add(connection.client)
 
     def admit(self, connection: Connection, client: str) -> bool:
         """Count a new or open connection for this client, or else put it on probation.
@@ -64,10 +64,10 @@ class Connections(ConnectionContext):
         """
         ends_at = self._probation.get(connection, self.now + PROBATION_SECONDS)
         self._remove(connection)
-        connection.client, holdings = client, self._holdings
-        held = holdings.held_by(client)
+        connection.client, counts = client, self._counts
+        held = counts.held_by(client)
         connection.is_on_probation = connection.expired or not (
-            admits(self.limits.max_connections, holdings.used, held, self._reserve)
+            admits(self.limits.max_connections, counts.used, held, self._reserve)
             or self._displace(held)
         )
         if not connection.is_on_probation:
@@ -91,11 +91,11 @@ class Connections(ConnectionContext):
         large = _DISPLACING_RATIO * max(held, share)
         for each in islice(self._open, _DISPLACING_SAMPLE):
             if (
-                self._holdings.held_by(each.client) > large
+                self._counts.held_by(each.client) > large
                 and not (each.is_on_probation or each.expired)
                 and (each.is_idle_for(0.0) or _awaits_handshake(each))
             ):
-                self._holdings.remove(each.client)
+                self._counts.remove(each.client)
                 each.is_on_probation = True  # it counts for nobody until it has closed
                 each.expire()
                 return True
@@ -109,12 +109,12 @@ class Connections(ConnectionContext):
         if connection.is_on_probation:
             self._probation.pop(connection, None)
         elif connection in self._open:
-            self._holdings.remove(connection.client)
+            self._counts.remove(connection.client)
         self._open.discard(connection)
 
     def use(self) -> LimitUse:
         """Return the use of the limit on connections."""
-        return self._holdings.use("connections", self.limits.max_connections)
+        return self._counts.use("connections", self.limits.max_connections)
 
     def discard(self, connection: Connection) -> None:
         self._remove(connection)
@@ -141,8 +141,8 @@ class Connections(ConnectionContext):
 
     def _crowding(self) -> list[Connection]:
         """Return the idle connections to close early: those of large clients, if that suffices."""
-        limits, held_by = self.limits, self._holdings.held_by
-        excess = self._holdings.used - _CROWDED_SHARE * limits.max_connections
+        limits, held_by = self.limits, self._counts.held_by
+        excess = self._counts.used - _CROWDED_SHARE * limits.max_connections
         if excess <= 0:
             return []
         share = small_share(limits.max_connections, self._reserve)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.responses import Problem
 from anchor.api.net.peer_state import has_hung_up
-from anchor.conventions.client_limits import Holdings, admits, client_name
+from anchor.conventions.client_limits import ClientCounts, admits, client_name
 from anchor.conventions.text import counted
 from anchor.event_loop.request_trace import client_address
 from anchor.security.access_policy import current_caller
@@ -40,16 +40,16 @@ class Subscribers:
     def __init__(self, events: Events, permissions: Callable[[], Permissions | None]) -> None:
         self.events = events
         self.permissions = permissions
-        self.holdings = Holdings()
+        self.counts = ClientCounts()
 
     @property
     def count(self) -> int:
         """The number of waiting clients."""
-        return self.holdings.used
+        return self.counts.used
 
     def use(self) -> LimitUse:
         """Return the use of the limit on them."""
-        return self.holdings.use("event_listeners", MAX_SUBSCRIBERS)
+        return self.counts.use("event_listeners", MAX_SUBSCRIBERS)
 
 
 class Subscriber:
@@ -57,9 +57,9 @@ class Subscriber:
 
     def __init__(self, subscribers: Subscribers, environ: Mapping[str, Any]) -> None:
         self._client = _current_client()
-        if not subscribers.holdings.admits(MAX_SUBSCRIBERS, self._client):
+        if not subscribers.counts.admits(MAX_SUBSCRIBERS, self._client):
             raise Problem(503, "overloaded", "too many clients wait for events", retryable=True)
-        subscribers.holdings.add(self._client)
+        subscribers.counts.add(self._client)
         self._subscribers = subscribers
         self._context = copy_context()  # it has the caller
         self._closed = False
@@ -69,7 +69,7 @@ class Subscriber:
         """Release the slot."""
         if not self._closed:
             self._closed = True
-            self._subscribers.holdings.remove(self._client)
+            self._subscribers.counts.remove(self._client)
 
     def await_after(self, since: int, seconds: float) -> list[Event]:
         """Wait for the events after number ``since``. Return an empty list on timeout."""
@@ -104,13 +104,13 @@ class WatchLimit:
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
-        self.holdings = Holdings()
+        self.counts = ClientCounts()
         self.http2_requests = 0  # other than gRPC; each takes two more connections
 
     def check(self) -> None:
         """Raise Problem if the current client may take no slot."""
-        client, taken = _current_client(), self.holdings.used
-        held = self.holdings.held_by(client)
+        client, taken = _current_client(), self.counts.used
+        held = self.counts.held_by(client)
         if not admits(self.limit, taken + 2 * self.http2_requests, held):
             detail = (
                 f"this node already serves {counted(taken, 'watch', 'watches')}, {held} of them "
@@ -121,8 +121,8 @@ class WatchLimit:
     def take(self) -> Callable[[], None]:
         """Count a slot for the current client, and return the function that releases it."""
         client = _current_client()
-        self.holdings.add(client)
-        return partial(self.holdings.remove, client)
+        self.counts.add(client)
+        return partial(self.counts.remove, client)
 
     @contextmanager
     def slot(self) -> Iterator[None]:
@@ -136,7 +136,7 @@ class WatchLimit:
 
     def use(self) -> LimitUse:
         """Return the use of this limit."""
-        return self.holdings.use("watch_streams", self.limit)
+        return self.counts.use("watch_streams", self.limit)
 
 
 def _current_client() -> str:

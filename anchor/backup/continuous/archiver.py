@@ -161,7 +161,7 @@ class Archiver:
 
     def upload_soon(self) -> None:
         """Make the entries applied so far due, even if they change nothing. Non-blocking."""
-        self._urgent_index = max(self._urgent_index, self._backlog.mark().log_index)
+        self._urgent_index = max(self._urgent_index, self._backlog.sample().log_index)
 
     def prepare_backup(self, index: int) -> str:
         """Return the timeline of a full backup up to this entry. Raises BackupError.
@@ -188,7 +188,7 @@ class Archiver:
     def poll(self) -> None:
         """Date the newly applied entries. Non-blocking; call it a few times a second."""
         if self.is_enabled:
-            self._backlog.mark()
+            self._backlog.sample()
             is_waiting = not self.timeline.needs_gap and self._change_age_seconds > SLOW_SECONDS
             if is_waiting and not self.failure and self.timeline.is_verified:
                 self._fail("the uploads do not keep up with the writes")
@@ -214,7 +214,7 @@ class Archiver:
     def finish(self, timeout_seconds: float) -> None:
         """Upload the entries applied so far, whatever this node's turn. Blocks this greenlet."""
         if self.is_enabled:
-            self._final_index = self._backlog.mark().log_index
+            self._final_index = self._backlog.sample().log_index
             self._finishing.set()
             self._finished.wait(max(0.0, timeout_seconds))
             is_behind = self.head.log_index < self._final_index and self._change_age_seconds >= 0
@@ -276,7 +276,7 @@ class Archiver:
             return self._is_upload_near()
         marker = self.timeline.marker if self.timeline.owns_marker else None
         if marker and self._incomplete_since is None and self.restore_check.is_due(marker):
-            self.restore_check.planned = self._backlog.mark()
+            self.restore_check.planned = self._backlog.sample()
         if self.failure or (self.timeline.is_verified and self._is_upload_near()):
             return True
         is_due = self._is_marker_due() or self._is_survey_due()
@@ -396,7 +396,7 @@ class Archiver:
         if self._change_age_seconds < 0 and self.head.log_index >= self._urgent_index:
             if not self._peers.catch_up():
                 return False
-            self._backlog.mark()
+            self._backlog.sample()
             if self._change_age_seconds < 0:
                 quiet = {"quiet_index": self.head.log_index, "quiet_ms": now_ms}
         check = self.restore_check
@@ -409,7 +409,7 @@ class Archiver:
     def _write_marker(self, **fields: object) -> bool:
         result = self.restore_check.result
         if self._has_other_recipients():  # an upload for the earlier ones may still be under way
-            index = self._backlog.mark().log_index
+            index = self._backlog.sample().log_index
             fields |= {"recipients": self._host.backups.fingerprint, "recipients_index": index}
         is_written = self.timeline.write_marker(**fields, **result)
         if is_written and result:
@@ -418,7 +418,7 @@ class Archiver:
 
     def _start_over(self) -> bool:
         """Record a gap up to the last applied entry, once no other node is going to fill it."""
-        timeline, mark = self.timeline, self._backlog.mark()
+        timeline, sample = self.timeline, self._backlog.sample()
         if self.head == NO_HEAD:
             is_due = self._turns.may_write(math.inf)
             reason = (
@@ -435,13 +435,13 @@ class Archiver:
         if not self._write_marker():
             return False
         created = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        record = GapRecord(reason, self._host.raft.id, created, mark.revision)
-        self._uploader.write_gap(timeline.id, mark.log_index, record)
+        record = GapRecord(reason, self._host.raft.id, created, sample.revision)
+        self._uploader.write_gap(timeline.id, sample.log_index, record)
         self._report_start(replaced, record)
         # The log is held from here on, and the next survey asks for the backup.
         self._incomplete_since = self._clock() - self.lag_seconds
         self._waiting_since = self._clock()
-        timeline.start_at(Head(mark.log_index, mark.revision))
+        timeline.start_at(Head(sample.log_index, sample.revision))
         return True
 
     # ----------------------------------------------------------------- events

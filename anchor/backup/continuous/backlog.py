@@ -1,7 +1,8 @@
 """The applied entries that are not archived yet: how long they have waited, and their content.
 
 Applying an entry does no work for the archive. Instead the state machine is sampled a few times a
-second. These *marks* date the entries, and give the revision and digest at which a segment can end.
+second. These *samples* date the entries, and give the revision and digest at which a segment can
+end.
 """
 
 from __future__ import annotations
@@ -28,8 +29,8 @@ SLICE_ENTRIES, SLICE_BYTES = 500, 1 << 20  # reading this much takes about 1 ms
 _LOG_INDEX = attrgetter("log_index")
 
 
-class Mark(NamedTuple):
-    """The state machine at one entry. ``seen_at`` dates the entries since the previous mark."""
+class StateSample(NamedTuple):
+    """The state machine at one entry. ``seen_at`` dates the entries since the previous sample."""
 
     log_index: int
     revision: int
@@ -39,7 +40,7 @@ class Mark(NamedTuple):
 
 
 class Cut(NamedTuple):
-    """Packed entries up to ``head``. ``digest`` is empty unless they end at a mark."""
+    """Packed entries up to ``head``. ``digest`` is empty unless they end at a sample."""
 
     chunks: list[bytes]
     head: Head
@@ -55,7 +56,7 @@ class Backlog:
         self._machine = machine
         self._log = log
         self._clock = clock
-        self._marks: list[Mark] = []
+        self._samples: list[StateSample] = []
         self.initial_revision = machine.revision
         self._counters = machine.access_version, machine.session_count
 
@@ -64,59 +65,63 @@ class Backlog:
         """The last entry that the log no longer has."""
         return self._log.first_index() - 1
 
-    def mark(self) -> Mark:
-        """Sample the state machine, and return the newest mark. Takes about 1 µs."""
-        machine, marks = self._machine, self._marks
+    def sample(self) -> StateSample:
+        """Sample the state machine, and return the newest sample. Takes about 1 µs."""
+        machine, samples = self._machine, self._samples
         index = machine.applied_index
-        if marks and marks[-1].log_index == index:
-            return marks[-1]
-        changed_index = max(machine.configuration_index, marks[-1].changed_index if marks else 0)
+        if samples and samples[-1].log_index == index:
+            return samples[-1]
+        changed_index = max(
+            machine.configuration_index, samples[-1].changed_index if samples else 0
+        )
         earlier, self._counters = self._counters, (machine.access_version, machine.session_count)
         # After a snapshot was installed, the change may be arbitrarily old.
-        if marks and self._counters != earlier and marks[-1].log_index >= self.dropped_index:
+        if samples and self._counters != earlier and samples[-1].log_index >= self.dropped_index:
             changed_index = index
-        if len(marks) >= MAX_MARKS:
-            pairs = zip(marks[1::2], marks[2::2], strict=False)
-            marks[1:-1] = [later._replace(seen_at=first.seen_at) for first, later in pairs]
-        marks.append(Mark(index, machine.revision, machine.digest, changed_index, self._clock()))
-        return marks[-1]
+        if len(samples) >= MAX_MARKS:
+            pairs = zip(samples[1::2], samples[2::2], strict=False)
+            samples[1:-1] = [later._replace(seen_at=first.seen_at) for first, later in pairs]
+        samples.append(
+            StateSample(index, machine.revision, machine.digest, changed_index, self._clock())
+        )
+        return samples[-1]
 
     def release(self, head: Head) -> None:
-        """Forget the archived marks, except for the last one."""
-        del self._marks[: max(0, self._count_until(head.log_index) - 1)]
+        """Forget the archived samples, except for the last one."""
+        del self._samples[: max(0, self._count_until(head.log_index) - 1)]
 
     def contradicts(self, head: Head) -> bool:
         """Return whether this node's history has another revision at the head.
 
         A recovery or a rollback reuses log indexes, and a recovery makes the revision jump ahead.
         """
-        later = self._marks[self._count_until(head.log_index - 1) :]
+        later = self._samples[self._count_until(head.log_index - 1) :]
         if later and later[0].revision < head.revision:
             return True
         return head.is_exact and self._revision_until(head.log_index) > head.revision
 
     def entry_age_seconds(self, head: Head) -> float:
         """Return how long the oldest entry after the head has waited; -inf if there is none."""
-        waiting = self._marks[self._count_until(head.log_index) :]
+        waiting = self._samples[self._count_until(head.log_index) :]
         return self._clock() - waiting[0].seen_at if waiting else -math.inf
 
     def change_age_seconds(self, head: Head) -> float:
         """Like ``entry_age_seconds``, but ignore entries that change nothing."""
-        for mark in self._marks[self._count_until(head.log_index) :]:
-            if mark.revision > head.revision or mark.changed_index > head.log_index:
-                return self._clock() - mark.seen_at
+        for sample in self._samples[self._count_until(head.log_index) :]:
+            if sample.revision > head.revision or sample.changed_index > head.log_index:
+                return self._clock() - sample.seen_at
         return -math.inf
 
     def cut(self, after: Head, max_bytes: int) -> Cut | None:
         """Read applied entries for one segment; None if the log does not have the next one.
 
-        The segment ends at a mark, unless none lies in its second half. Blocks this greenlet.
+        The segment ends at a sample, unless none lies in its second half. Blocks this greenlet.
         """
-        newest = self.mark()
+        newest = self.sample()
         chunks: list[bytes] = []
         index, size_bytes, yield_at = after.log_index, 0, (after.log_index, 0)
         while self.dropped_index <= index < newest.log_index:
-            target = min(self._marks[self._count_until(index)], newest)
+            target = min(self._samples[self._count_until(index)], newest)
             high = min(target.log_index, index + SLICE_ENTRIES)
             entries = self._log.entries(index + 1, high, min(SLICE_BYTES, max_bytes - size_bytes))
             chunks.append(pack_entries(entries))
@@ -132,9 +137,9 @@ class Backlog:
         return Cut(chunks, head, b"") if chunks else None
 
     def _count_until(self, index: int) -> int:
-        return bisect_right(self._marks, index, key=_LOG_INDEX)
+        return bisect_right(self._samples, index, key=_LOG_INDEX)
 
     def _revision_until(self, index: int) -> int:
         """Return a lower bound on the revision at an entry."""
         count = self._count_until(index)
-        return self._marks[count - 1].revision if count else 0
+        return self._samples[count - 1].revision if count else 0

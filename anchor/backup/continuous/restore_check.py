@@ -23,7 +23,7 @@ from anchor.system.child_process import Worker, WorkerError, WorkerTimeoutError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.backup.continuous.backlog import Mark
+    from anchor.backup.continuous.backlog import StateSample
     from anchor.backup.scheduled.host import Host
 
 RETRY_SECONDS = 600.0  # after a failure, unless the interval is shorter
@@ -42,7 +42,7 @@ class RestoreCheck:
         self._interval_seconds = host.backups.verify_interval_seconds
         self._scratch = host.directory.path / RESTORE_CHECK_DIRECTORY
         self._run: gevent.Greenlet[..., None] | None = None
-        self.planned: Mark | None = None  # the state to restore, once it is archived
+        self.planned: StateSample | None = None  # the state to restore, once it is archived
         self.result: dict[str, Any] = {}  # the fields of the marker that have not been written yet
 
     def status(self, marker: Marker | None) -> dict[str, object] | None:
@@ -88,9 +88,9 @@ class RestoreCheck:
         if self._scratch.exists():
             gevent.get_hub().threadpool.apply(shutil.rmtree, (self._scratch, True))
 
-    def _check(self, timeline: str, mark: Mark) -> None:
+    def _check(self, timeline: str, sample: StateSample) -> None:
         try:
-            outcome = self._execute(timeline, mark)
+            outcome = self._execute(timeline, sample)
         finally:
             self.remove_scratch()
         now_ms, location = math.floor(time.time() * 1000), self._host.backups.location
@@ -106,15 +106,15 @@ class RestoreCheck:
             self._repair_at = None
             self.result = {"checked_ms": now_ms, "check_failure": "", "passed_ms": now_ms}
             self.result |= {"passed_method": method, "passed_note": outcome["note"]}
-            message = f"the restore check of {location} passed at entry {mark.log_index}"
+            message = f"the restore check of {location} passed at entry {sample.log_index}"
             self._host.events.emit("snapshot", ": ".join(filter(None, (message, outcome["note"]))))
 
-    def _execute(self, timeline: str, mark: Mark) -> dict[str, str]:
+    def _execute(self, timeline: str, sample: StateSample) -> dict[str, str]:
         script = Path(__file__).with_name("restore_worker.py")
         settings = str(self._host.backups.location), str(self._scratch)
         worker = Worker("restore", script, settings, niceness=NICENESS)
         reserve_bytes = 2 * self._host.directory.reserve_bytes()
-        arguments = timeline, mark.log_index, mark.digest.hex(), reserve_bytes
+        arguments = timeline, sample.log_index, sample.digest.hex(), reserve_bytes
         try:
             return dict(worker.call("check", arguments, PROGRESS_TIMEOUT_SECONDS))
         except WorkerTimeoutError:

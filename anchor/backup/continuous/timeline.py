@@ -31,7 +31,7 @@ from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.backup.continuous.backlog import Backlog, Mark
+    from anchor.backup.continuous.backlog import Backlog, StateSample
     from anchor.backup.continuous.uploader import Uploader
     from anchor.backup.scheduled.location_memory import LocationMemory
     from anchor.backup.segments import SegmentName
@@ -255,7 +255,7 @@ class Timeline:
         dropped_index = self.dropped_index if timeline == self.id else self._backlog.dropped_index
         survey = self._uploader.survey(timeline, known_index, dropped_index)
         self.surveyed_at = self._clock()
-        self._memory.observe(survey.holdings, started_at)
+        self._memory.observe(survey.newest_backups, started_at)
         return None if self._memory.is_paused else survey
 
     def _compare(self, survey: Survey) -> Verdict:
@@ -281,12 +281,12 @@ class Timeline:
 
     def write_marker(self, **fields: Any) -> bool:  # noqa: ANN401 - those of ``Marker``
         """Write the marker for the last applied entry; False if another node was faster."""
-        mark, now_ms = self._backlog.mark(), math.floor(time.time() * 1000)
+        sample, now_ms = self._backlog.sample(), math.floor(time.time() * 1000)
         # The histories have differed since this process started, unless it was restarted meanwhile.
         first = (
-            min(mark.revision, self._backlog.initial_revision + 1)
+            min(sample.revision, self._backlog.initial_revision + 1)
             if self.replaced
-            else mark.revision
+            else sample.revision
         )
         marker = self.marker or Marker(started_ms=now_ms, start_revision=first)
         if self.marker is None and self.head == NO_HEAD:
@@ -297,10 +297,10 @@ class Timeline:
             parent=marker.parent or self.replaced or self._directory.identity.succeeds,
             **fields,
         )
-        if mark.log_index > marker.log_index and not self.is_doubtful:
-            own = fingerprint(self._directory.log, mark.log_index)
+        if sample.log_index > marker.log_index and not self.is_doubtful:
+            own = fingerprint(self._directory.log, sample.log_index)
             marker = marker._replace(
-                log_index=mark.log_index, fingerprint=own, state_hash=_state_hash(mark)
+                log_index=sample.log_index, fingerprint=own, state_hash=_state_hash(sample)
             )
         self.is_verified = False  # in case the write fails, but takes effect
         if not self._uploader.write_marker(self.id, marker, is_first=self.marker is None):
@@ -357,9 +357,9 @@ def compare(survey: Survey, log: LogStorage, backlog: Backlog) -> Verdict:
     marker, segment = survey.marker, parse_segment_name(survey.last_segment)
     marker_index = marker.log_index if marker else 0
     segment_index = segment.last_index if segment else 0
-    if max(marker_index, segment_index, survey.last_start.log_index) > backlog.mark().log_index:
+    if max(marker_index, segment_index, survey.last_start.log_index) > backlog.sample().log_index:
         return Verdict.AHEAD
-    by_marker = _compare_marker(marker, log, backlog.mark()) if marker else Verdict.SAME
+    by_marker = _compare_marker(marker, log, backlog.sample()) if marker else Verdict.SAME
     by_segment = _compare_segment(segment, log) if segment else Verdict.SAME
     is_contradicted = any(map(backlog.contradicts, (survey.head, survey.last_start)))
     if is_contradicted or Verdict.OTHER in {by_marker, by_segment}:
@@ -383,12 +383,12 @@ def is_dated(log: LogStorage, index: int) -> bool:
     return any(map(time_of, _backwards(log, index, index)))
 
 
-def _state_hash(mark: Mark) -> str:
+def _state_hash(sample: StateSample) -> str:
     """The marker is not encrypted, and two digests would let a reader test guesses of an entry."""
-    return sha256(b"marker" + mark.digest).hexdigest()[:32]
+    return sha256(b"marker" + sample.digest).hexdigest()[:32]
 
 
-def _compare_marker(marker: Marker, log: LogStorage, last: Mark) -> Verdict:
+def _compare_marker(marker: Marker, log: LogStorage, last: StateSample) -> Verdict:
     own = fingerprint(log, marker.log_index)
     if own and marker.fingerprint:
         return Verdict.SAME if own == marker.fingerprint else Verdict.OTHER

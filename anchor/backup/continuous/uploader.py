@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.backup.locations.backups import Holdings
+from anchor.backup.locations.backups import NewestBackups
 from anchor.backup.segments import SEGMENT_BYTES
 from anchor.backup.timelines import Head, Marker, Survey
 from anchor.system.child_process import Worker, WorkerError
@@ -40,13 +40,13 @@ class Uploader:
     def survey(self, timeline: str, known_index: int, dropped_index: int) -> Survey:
         """Return the result of :func:`anchor.backup.timelines.survey`."""
         found = Survey(*self._call("survey", (timeline, known_index, dropped_index)))
-        names, modified_at, inode = found.holdings
+        names, modified_at, inode = found.newest_backups
         return found._replace(
             head=Head(*found.head),
             last_start=Head(*found.last_start),
             closing_backup=Head(*found.closing_backup),
             marker=found.marker and Marker(*found.marker),
-            holdings=Holdings(tuple(names), modified_at, inode),
+            newest_backups=NewestBackups(tuple(names), modified_at, inode),
         )
 
     def read_marker(self, timeline: str) -> Marker | None:

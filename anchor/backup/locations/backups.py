@@ -59,7 +59,7 @@ class FullBackup:
         return self.name.endswith(SUFFIX)
 
 
-class Holdings(NamedTuple):
+class NewestBackups(NamedTuple):
     """A cluster's newest backups in a location, by which a node recognizes the location."""
 
     names: tuple[str, ...] = ()
@@ -121,13 +121,13 @@ def backups_in(objects: Iterable[StoredObject], cluster_id: str = "") -> Iterato
             yield backup
 
 
-def holdings_in(
+def newest_backups_in(
     location: Location | None, objects: Iterable[StoredObject], cluster_id: str
-) -> Holdings:
+) -> NewestBackups:
     """Summarize a cluster's backups among the objects of a location."""
     own = (each for each in objects if any(backups_in([each], cluster_id)))
     newest, inode = sorted((each.modified_at, each.name) for each in own)[-3:], 0
     if isinstance(location, DirectoryLocation):
         with suppress(OSError):
             inode = location.path.stat().st_ino
-    return Holdings(tuple(name for _, name in newest), newest[-1][0] if newest else 0.0, inode)
+    return NewestBackups(tuple(name for _, name in newest), newest[-1][0] if newest else 0.0, inode)

@@ -16,8 +16,8 @@ from anchor.backup.replay.catalog import (
     AmbiguousError,
     ArchiveError,
     list_catalogs,
-    mark_of,
     named,
+    point_of,
     selector,
 )
 from anchor.backup.replay.lineage import Lineage, branches, unused_clusters
@@ -119,8 +119,8 @@ class Archive:
         With ``onward``, everything after the target is asked for too.
         """
         for each in self.all_catalogs if len(self.all_catalogs) > 1 else ():
-            ends = {*each.singles[:1], *each.singles[-1:]}
-            each.single_revisions = [h.revision or 0 for h in map(self._header, ends) if h]
+            ends = {*each.ordinary_backups[:1], *each.ordinary_backups[-1:]}
+            each.ordinary_revisions = [h.revision or 0 for h in map(self._header, ends) if h]
         self._ignore_unused()
         if not self.restorable:
             names = ", ".join(each.cluster for each in self.catalogs)
@@ -129,7 +129,7 @@ class Archive:
         chosen = self._only_candidate(lineage, target, onward=onward)
         if self._await_markers(lineage, chosen, target):
             return self.choose(target, onward=onward)
-        self._check_singles(chosen, target)
+        self._check_ordinary_backups(chosen, target)
         if others := [each for each in self.restorable if each is not chosen]:
             names = ", ".join(selector(each, self.all_catalogs) for each in others)
             self.warn(f"cluster {chosen.cluster} is used; --cluster-id selects another: {names}")
@@ -204,15 +204,21 @@ class Archive:
         self.list_again()
         return True
 
-    def _check_singles(self, catalog: Catalog, target: Target) -> None:
+    def _check_ordinary_backups(self, catalog: Catalog, target: Target) -> None:
         """Raise AmbiguousError unless the ordinary backups continue each other in time order.
 
         The exact time of a backup selects it.
         """
-        times_us = {mark_of(each).time_ms * 1000 for each in catalog.singles}
-        if not catalog.singles or target.revision is not None or target.time_us in times_us:
+        times_us = {point_of(each).time_ms * 1000 for each in catalog.ordinary_backups}
+        if (
+            not catalog.ordinary_backups
+            or target.revision is not None
+            or target.time_us in times_us
+        ):
             return
-        headers = {each: header for each in catalog.singles if (header := self._header(each))}
+        headers = {
+            each: header for each in catalog.ordinary_backups if (header := self._header(each))
+        }
         if len(choices := branches(catalog, headers, target, time.time() * 1000)) > 1:
             problem = (
                 f"{self.location}: {target} may mean {len(choices)} states, because cluster "

@@ -48,7 +48,7 @@ class Target(NamedTuple):
 LATEST = Target()
 
 
-class Mark(NamedTuple):
+class RestorePoint(NamedTuple):
     """A state in the archive. An ordinary backup's name has neither index nor revision."""
 
     entry_index: int | None
@@ -63,8 +63,8 @@ class Mark(NamedTuple):
 class Period(NamedTuple):
     """Every point from ``first`` to ``last`` can be restored."""
 
-    first: Mark
-    last: Mark
+    first: RestorePoint
+    last: RestorePoint
 
     def __str__(self) -> str:
         return str(self.first) if self.first == self.last else f"{self.first} to {self.last}"
@@ -76,12 +76,12 @@ def format_ms(time_ms: int) -> str:
     return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def mark_of(backup: FullBackup) -> Mark:
+def point_of(backup: FullBackup) -> RestorePoint:
     """Return the state that a backup holds."""
     position = backup.position
     if position is None:
-        return Mark(None, None, int(backup.started_at * 1000))
-    return Mark(position.index, position.revision, position.time_ms)
+        return RestorePoint(None, None, int(backup.started_at * 1000))
+    return RestorePoint(position.index, position.revision, position.time_ms)
 
 
 def index_of(backup: FullBackup) -> int:
@@ -93,49 +93,51 @@ def index_of(backup: FullBackup) -> int:
 class Catalog:
     """One timeline's objects. Segments continue the ``bases``, which are in the order of the log.
 
-    ``singles`` are the backups that were taken without continuous backup, in the order of time.
+    ``ordinary_backups`` were taken without continuous backup, and are in the order of time.
     """
 
     cluster: str  # the short ID of the timeline
     bases: list[FullBackup] = field(default_factory=list)
-    singles: list[FullBackup] = field(default_factory=list)
+    ordinary_backups: list[FullBackup] = field(default_factory=list)
     segments: list[SegmentName] = field(default_factory=list)
     marker: Marker | None = None
-    single_revisions: list[int] = field(default_factory=list)  # if their headers were read
+    ordinary_revisions: list[int] = field(default_factory=list)  # if their headers were read
     _lowest_firsts: list[int] = field(default_factory=list)  # of the segments from each one on
 
     def sort(self) -> None:
         """Call this after adding objects."""
-        self.bases.sort(key=mark_of)
-        self.singles.sort(key=attrgetter("started_at"))
+        self.bases.sort(key=point_of)
+        self.ordinary_backups.sort(key=attrgetter("started_at"))
         self.segments.sort(key=attrgetter("last_index", "first_index"))
         firsts = (each.first_index for each in reversed(self.segments))
         self._lowest_firsts = [*accumulate(firsts, min)][::-1]
 
     @property
     def backups(self) -> list[FullBackup]:
-        return [*self.singles, *self.bases]
+        return [*self.ordinary_backups, *self.bases]
 
     @property
     def started_ms(self) -> int:
         """When the timeline began by its own clock, even if its first objects have expired."""
-        times_ms = [mark_of(each).time_ms for each in self.backups]
+        times_ms = [point_of(each).time_ms for each in self.backups]
         times_ms += [self.marker.started_ms] if self.marker else []
         return min(times_ms or [each.latest_ms for each in self.segments[:1]], default=0)
 
     @property
     def is_continuous(self) -> bool:
         """Whether continuous backup was on in the end, so that it shows when the cluster stops."""
-        times_ms = [mark_of(each).time_ms for each in self.bases]
+        times_ms = [point_of(each).time_ms for each in self.bases]
         times_ms += [self.marker.written_ms] if self.marker else []
-        return all(mark_of(each).time_ms <= max(times_ms, default=0) for each in self.singles)
+        return all(
+            point_of(each).time_ms <= max(times_ms, default=0) for each in self.ordinary_backups
+        )
 
     def has_grown(self, extent: Extent) -> bool:
         """Return whether the timeline was written to after it had this extent."""
         return (
             (self.marker is not None and self.marker.written_ms != extent.written_ms)
             or self.last_index > extent.last_index
-            or any(each.started_at > extent.single_seconds for each in self.singles)
+            or any(each.started_at > extent.single_seconds for each in self.ordinary_backups)
         )
 
     def quiet_until_ms(self, index: int) -> int:
@@ -168,14 +170,17 @@ class Catalog:
     @property
     def is_empty(self) -> bool:
         """Whether the objects show that no key was ever written. Missing ones show nothing."""
-        lacks_headers = len(self.single_revisions) < min(2, len(self.singles))
+        lacks_headers = len(self.ordinary_revisions) < min(2, len(self.ordinary_backups))
         marked_index = max(self.marker.log_index, self.marker.quiet_index) if self.marker else 0
         lacks_entries = marked_index > self.last_index + MAX_STARTUP_ENTRIES
-        is_exact = all(self.single_revisions) and all(e.is_exact for e in self.segments[-1:])
+        is_exact = all(self.ordinary_revisions) and all(e.is_exact for e in self.segments[-1:])
         return self.last_revision <= 1 and is_exact and not (lacks_headers or lacks_entries)
 
     def _start_revisions(self) -> list[int]:
-        revisions = [*self.single_revisions, *(mark_of(each).revision or 0 for each in self.bases)]
+        revisions = [
+            *self.ordinary_revisions,
+            *(point_of(each).revision or 0 for each in self.bases),
+        ]
         return [*revisions, self.marker.start_revision] if self.marker else revisions
 
     def segments_with(self, index: int) -> list[SegmentName]:
@@ -201,46 +206,48 @@ class Catalog:
     def periods(self, unusable: Container[object] = ()) -> list[Period]:
         """Return what can be restored if all objects are intact, except the ``unusable`` names."""
         continuous = [*self._continuous_periods(unusable)]
-        marks = [mark_of(each) for each in self.singles if each.name not in unusable]
+        points = [point_of(each) for each in self.ordinary_backups if each.name not in unusable]
         start_ms = continuous[0].first.time_ms if continuous else _MAX_TIME_MS
-        before = [Period(mark, mark) for mark in marks if mark.time_ms <= start_ms]
-        return before + continuous + [Period(mark, mark) for mark in marks[len(before) :]]
+        before = [Period(point, point) for point in points if point.time_ms <= start_ms]
+        return before + continuous + [Period(point, point) for point in points[len(before) :]]
 
     def _continuous_periods(self, unusable: Container[object]) -> Iterator[Period]:
         period: Period | None = None
         for backup in self.bases:
-            mark = mark_of(backup)
+            point = point_of(backup)
             if backup.name in unusable:
                 continue
             if period is None or index_of(backup) > (period.last.entry_index or 0):
                 if period is not None:
                     yield period
-                period = Period(mark, self._end_of_chain(mark, unusable))
+                period = Period(point, self._end_of_chain(point, unusable))
             elif (
-                mark.entry_index == period.last.entry_index
+                point.entry_index == period.last.entry_index
             ):  # the cluster was idle until this backup
-                period = period._replace(last=max(period.last, mark))
+                period = period._replace(last=max(period.last, point))
         if period is not None:
             yield period
 
-    def _end_of_chain(self, mark: Mark, unusable: Container[object]) -> Mark:
+    def _end_of_chain(self, point: RestorePoint, unusable: Container[object]) -> RestorePoint:
         while True:
-            following = self.segments_with((mark.entry_index or 0) + 1)
+            following = self.segments_with((point.entry_index or 0) + 1)
             segment = next((each for each in following if each not in unusable), None)
             if segment is None:
-                quiet_ms = self.quiet_until_ms(mark.entry_index or 0)
-                return mark._replace(time_ms=max(mark.time_ms, quiet_ms))
-            revision = max(segment.end_revision, mark.revision or 0)
-            mark = Mark(segment.last_index, revision, segment.latest_ms or mark.time_ms)
+                quiet_ms = self.quiet_until_ms(point.entry_index or 0)
+                return point._replace(time_ms=max(point.time_ms, quiet_ms))
+            revision = max(segment.end_revision, point.revision or 0)
+            point = RestorePoint(segment.last_index, revision, segment.latest_ms or point.time_ms)
 
     def span(self) -> Period:
         """Return the first and the last state, whatever is missing between."""
-        first = Mark(0, self.first_revision, self.started_ms)
+        first = RestorePoint(0, self.first_revision, self.started_ms)
         periods = self.periods() or [Period(first, first)]
         last = periods[-1].last
         if self.segments and last.entry_index is not None and self.last_index > last.entry_index:
             segment = self.segments[-1]
-            last = Mark(segment.last_index, segment.end_revision, segment.latest_ms or last.time_ms)
+            last = RestorePoint(
+                segment.last_index, segment.end_revision, segment.latest_ms or last.time_ms
+            )
         return Period(periods[0].first, last)
 
 
@@ -263,7 +270,7 @@ def list_catalogs(location: Location, *, only_recent: bool = False) -> list[Cata
             catalog_of(segment.cluster).segments.append(segment)
     for backup in list_full_backups(location):
         catalog = catalog_of(backup.cluster)
-        (catalog.singles if backup.position is None else catalog.bases).append(backup)
+        (catalog.ordinary_backups if backup.position is None else catalog.bases).append(backup)
     for timeline, marker in markers.items():
         if marker is not None:
             catalog_of(timeline).marker = marker
@@ -300,7 +307,7 @@ def recent_catalog(location: Location, timeline: str, index: int) -> Catalog:
     backups = [
         each for each in list_full_backups(location, timeline) if 0 < index_of(each) <= index
     ]
-    catalog = Catalog(short_id(timeline), sorted(backups, key=mark_of)[-1:])
+    catalog = Catalog(short_id(timeline), sorted(backups, key=point_of)[-1:])
     for backup in catalog.bases:
         listing = location.list(
             segment_prefix(timeline), segments_after(timeline, index_of(backup))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.backup.replay.archive import UnusableError
-from anchor.backup.replay.catalog import LATEST, ArchiveError, index_of, mark_of
+from anchor.backup.replay.catalog import LATEST, ArchiveError, index_of, point_of
 from anchor.backup.replay.rebuild import (
     Goal,
     advance,
@@ -65,7 +65,7 @@ def read_log(
                 raise without_backup(archive, catalog, until, backups)
             if (missing or state.backup != backups[0]) and state.first_revision > 1:
                 missing = missing or "the changes"
-                archive.warn(f"{missing} up to {mark_of(state.backup)} cannot be read")
+                archive.warn(f"{missing} up to {point_of(state.backup)} cannot be read")
             first = max(state.first_revision, min(state.machine.revision, stop.revision))
             try:
                 advance(archive, catalog, state, end, cuts_entries=False)
@@ -82,7 +82,7 @@ def read_log(
                 archive.warn(f"the archive ends with {catalog.span().last}")
                 return
             archive.warn(obstacle(archive, catalog, reached))
-            missing = f"the changes after {state.mark}"
+            missing = f"the changes after {state.point}"
         backups, later = [], [each for each in catalog.bases if index_of(each) > reached]
         later = [each for each in later if end.allows(each)]
     archive.warn(f"{missing} cannot be read")
@@ -103,7 +103,7 @@ def _nearest(archive: Archive, catalog: Catalog, target: Target) -> Goal:
     goal = goal_of(archive, catalog, target)
     if goal is not None:
         return goal
-    if (target.time_us or 0) < mark_of(catalog.bases[0]).time_ms * 1000:
+    if (target.time_us or 0) < point_of(catalog.bases[0]).time_ms * 1000:
         return _BEGINNING
     archive.warn(f"the archive ends with {catalog.span().last}")
     return Goal(catalog.last_index)

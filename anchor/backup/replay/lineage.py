@@ -23,7 +23,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.locations.backups import short_id
-from anchor.backup.replay.catalog import Catalog, format_ms, index_of, mark_of
+from anchor.backup.replay.catalog import Catalog, format_ms, index_of, point_of
 from anchor.backup.timelines import cluster_of, number_of
 from anchor.conventions.revisions import revision_by_clock
 from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP
@@ -139,7 +139,7 @@ class Lineage:
         if is_related:  # it was restored, so its revisions show when
             by_clock = revision_by_clock(target.time_us / 1e6, catalog.first_revision)
             return not catalog.bases and FALLBACK_BUMP < catalog.first_revision <= by_clock
-        return all((mark_of(each).revision or 0) > 1 for each in catalog.bases)
+        return all((point_of(each).revision or 0) > 1 for each in catalog.bases)
 
     def _ancestry(self, catalog: Catalog) -> list[str]:
         """Return a timeline's cluster, the cluster that it was restored from, and so on."""
@@ -248,7 +248,7 @@ def branches(
     ``headers`` are those of the ordinary backups. Each series is returned by its last point.
     """
     states = [
-        _State(mark_of(each).time_ms, index_of(each), mark_of(each).revision, each)
+        _State(point_of(each).time_ms, index_of(each), point_of(each).revision, each)
         for each in catalog.bases
     ]
     if states and target.time_us is None and (end := catalog.last_dated_segment):
@@ -257,7 +257,7 @@ def branches(
     for each, header in headers.items():
         index, term = header.last_included_index, header.last_included_term
         states.append(
-            _State(mark_of(each).time_ms, index, header.revision, each, header.digest, term)
+            _State(point_of(each).time_ms, index, header.revision, each, header.digest, term)
         )
     series: list[list[_State]] = []
     for state in sorted(states, key=attrgetter("time_ms", "entry_index")):
@@ -272,6 +272,6 @@ def branches(
     revision = max([revision, *(each.end_revision for each in catalog.segments)])
     return {
         format_ms(each[-1].time_ms) if each[-1].digest else str(revision):
-        Catalog(catalog.cluster, singles=[state.backup for state in each])
+        Catalog(catalog.cluster, ordinary_backups=[state.backup for state in each])
         for each in series
     }  # fmt: skip

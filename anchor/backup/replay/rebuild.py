@@ -22,7 +22,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.replay.archive import UnusableError
-from anchor.backup.replay.catalog import LATEST, ArchiveError, describe_periods, index_of, mark_of
+from anchor.backup.replay.catalog import LATEST, ArchiveError, describe_periods, index_of, point_of
 from anchor.backup.replay.scratch import ScratchState, scratch_store
 from anchor.fsm import FsmError, MalformedPayloadError, decode_batch
 from anchor.fsm.mvcc.records import MAX_CLAMPED_US, Run, find_run, next_time
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.archive import Archive
-    from anchor.backup.replay.catalog import Catalog, Mark, Target
+    from anchor.backup.replay.catalog import Catalog, RestorePoint, Target
     from anchor.backup.segments import Segment, SegmentName
     from anchor.raft import Entry
 
@@ -54,7 +54,7 @@ class Goal(NamedTuple):
     def allows(self, backup: FullBackup) -> bool:
         """Return whether a replay can start from this backup."""
         is_early = index_of(backup) < self.entry_index + self.is_exact
-        return is_early and (mark_of(backup).revision or 0) <= self.revision
+        return is_early and (point_of(backup).revision or 0) <= self.revision
 
     def is_reached(self, state: ScratchState) -> bool:
         """Return whether a replay has come this far."""
@@ -87,25 +87,25 @@ def state_at(archive: Archive, target: Target = LATEST) -> Iterator[ScratchState
 def _state_at(archive: Archive, target: Target) -> Iterator[ScratchState]:
     catalog = archive.choose(target)
     goal = goal_of(archive, catalog, target)
-    singles = _singles_for(catalog, target, goal)
+    ordinary_backups = _ordinary_backups_for(catalog, target, goal)
     bases = [each for each in reversed(catalog.bases) if goal is not None and goal.allows(each)]
-    backups = singles or bases
+    backups = ordinary_backups or bases
     if not backups:
         raise outside(archive, target)
-    goal = Goal(0) if singles or goal is None else goal
+    goal = Goal(0) if ordinary_backups or goal is None else goal
     with replayed(archive, catalog, backups, goal) as state:
         if state is None:
             raise without_backup(archive, catalog, target, backups)
         skipped = [archive.unusable[each.name] for each in backups[: backups.index(state.backup)]]
-        if not singles:
+        if not ordinary_backups:
             if not goal.is_reached(state):
                 raise unreachable(archive, catalog, target, state)
             if state.machine.revision > goal.revision:  # the revisions jumped over it
                 raise outside(archive, target)
         elif skipped:
-            raise refusal(archive, target, f"{skipped[0]}; {reachable(state.mark)}")
-        elif target.time_us not in (None, state.mark.time_ms * 1000):
-            archive.warn(f"no segment covers {target}, so the backup of {state.mark} is used")
+            raise refusal(archive, target, f"{skipped[0]}; {reachable(state.point)}")
+        elif target.time_us not in (None, state.point.time_ms * 1000):
+            archive.warn(f"no segment covers {target}, so the backup of {state.point} is used")
         for problem in skipped:
             archive.warn(f"{problem}; an older backup is used")
         yield state
@@ -118,17 +118,19 @@ def goal_of(archive: Archive, catalog: Catalog, target: Target) -> Goal | None:
     return Goal(catalog.last_index) if target.revision is None else Goal(revision=target.revision)
 
 
-def _singles_for(catalog: Catalog, target: Target, goal: Goal | None) -> list[FullBackup]:
+def _ordinary_backups_for(catalog: Catalog, target: Target, goal: Goal | None) -> list[FullBackup]:
     """Return the backups without segments before a target, newest first, if no segment is newer."""
-    if target.revision is not None or not catalog.singles:
+    if target.revision is not None or not catalog.ordinary_backups:
         return []
     time_us = NO_LIMIT if target.time_us is None else target.time_us
-    found = [each for each in reversed(catalog.singles) if each.started_at * 1e6 <= time_us]
-    if found and mark_of(found[0]).time_ms * 1000 == time_us:  # its exact time selects a backup
+    found = [
+        each for each in reversed(catalog.ordinary_backups) if each.started_at * 1e6 <= time_us
+    ]
+    if found and point_of(found[0]).time_ms * 1000 == time_us:  # its exact time selects a backup
         return found
     if target.time_us is not None and goal is not None and any(map(goal.allows, catalog.bases)):
         return []
-    times_ms = [mark_of(each).time_ms for each in catalog.bases]
+    times_ms = [point_of(each).time_ms for each in catalog.bases]
     times_ms += [end.latest_ms] if (end := catalog.last_dated_segment) else []
     newest_ms = max([0, *(each for each in times_ms if each * 1000 <= time_us)])
     return found if found and found[0].started_at * 1000 > newest_ms else []
@@ -240,7 +242,7 @@ def find_entry(archive: Archive, catalog: Catalog, time_us: int) -> Goal | None:
     found = None if position is None else results[position][1]
     if found is None or not found.is_exact:  # A damaged segment makes a backup start a period.
         for backup in reversed(catalog.bases):
-            if mark_of(backup).time_ms * 1000 == time_us:
+            if point_of(backup).time_ms * 1000 == time_us:
                 return Goal(index_of(backup))
     return found
 
@@ -252,7 +254,7 @@ def _stretches(catalog: Catalog) -> list[list[_Piece]]:
         if each.latest_ms
     ]
     for backup in catalog.bases:
-        index, time_us = index_of(backup), mark_of(backup).time_ms * 1000
+        index, time_us = index_of(backup), point_of(backup).time_ms * 1000
         if not any(each.latest_ms for each in catalog.segments_with(index)):
             pieces.append(_Piece(index, index, time_us, time_us))
     stretches: list[list[_Piece]] = []
@@ -326,7 +328,7 @@ class _Search:
     def _known_until(self, piece: _Piece) -> int:
         """Return the time until which certainly nothing followed a piece."""
         backups = [each for each in self.catalog.bases if index_of(each) == piece.last_index]
-        return max([piece.latest_us, *(mark_of(each).time_ms * 1000 for each in backups)])
+        return max([piece.latest_us, *(point_of(each).time_ms * 1000 for each in backups)])
 
     def _jump_after(self, index: int) -> tuple[int, ...]:
         """Return the times before and after an entry's end, if the clock jumped forward there."""
@@ -393,8 +395,8 @@ def unreachable(
         each for each in catalog.periods(archive.unusable) if (each.first.entry_index or 0) > index
     ]
     if not later:
-        return refusal(archive, target, f"{problem}; {reachable(state.mark)}")
-    rest = f"before that, {reachable(state.mark)}; the archive resumes with {later[0]}"
+        return refusal(archive, target, f"{problem}; {reachable(state.point)}")
+    rest = f"before that, {reachable(state.point)}; the archive resumes with {later[0]}"
     return refusal(archive, target, f"{problem}; {rest}")
 
 
@@ -410,9 +412,9 @@ def obstacle(archive: Archive, catalog: Catalog, index: int) -> str:
     return "; ".join([missing, *damaged[-1:]])
 
 
-def reachable(mark: Mark) -> str:
+def reachable(point: RestorePoint) -> str:
     """Return the clause that names the last state before a problem."""
-    return f"the latest point that can be reached is {mark}"
+    return f"the latest point that can be reached is {point}"
 
 
 def refusal(archive: Archive, target: Target, reason: str) -> ArchiveError:

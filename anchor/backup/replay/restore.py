@@ -9,7 +9,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from anchor.backup.replay.archive import UnusableError
-from anchor.backup.replay.catalog import index_of, mark_of
+from anchor.backup.replay.catalog import index_of, point_of
 from anchor.backup.replay.rebuild import state_at
 from anchor.backup.restore import check_empty, restore_state
 from anchor.backup.timelines import cluster_of
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from anchor.backup.file_format import BackupHeader
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.archive import Archive
-    from anchor.backup.replay.catalog import Catalog, Mark, Target
+    from anchor.backup.replay.catalog import Catalog, RestorePoint, Target
     from anchor.backup.replay.scratch import ScratchState
     from anchor.backup.restore import InitialMember
     from anchor.raft import Entry
@@ -48,7 +48,7 @@ class Restored:
 
     cluster_id: str
     backup: str
-    mark: Mark
+    point: RestorePoint
     has_users: bool
     revoked_tokens: int
 
@@ -69,7 +69,7 @@ def restore_archive(
         name = state.backup.name
         restore_state(name, _header_of(state), lambda new: _copy(state, new), path, initial)
         has_users = bool(state.machine.access())
-        return Restored(state.header.cluster_id, name, state.mark, has_users, revoked)
+        return Restored(state.header.cluster_id, name, state.point, has_users, revoked)
 
 
 def used_revision(archive: Archive, own: Catalog) -> int:
@@ -81,7 +81,7 @@ def used_revision(archive: Archive, own: Catalog) -> int:
     """
     older = (own.marker and own.marker.extents()) or {}
     revisions = {
-        each: max(each.last_revision, _last_single_revision(archive, each))
+        each: max(each.last_revision, _last_ordinary_revision(archive, each))
         for each in archive.all_catalogs
     }
 
@@ -92,9 +92,9 @@ def used_revision(archive: Archive, own: Catalog) -> int:
     return max(used for each, used in revisions.items() if not is_on_another_scale(each))
 
 
-def _last_single_revision(archive: Archive, catalog: Catalog) -> int:
+def _last_ordinary_revision(archive: Archive, catalog: Catalog) -> int:
     """Return the revision of the newest readable ordinary backup, or 0."""
-    for backup in reversed(catalog.singles):
+    for backup in reversed(catalog.ordinary_backups):
         with suppress(UnusableError), archive.open_backup(backup) as reader:
             if reader.header.revision is not None:  # since release 0.4.0
                 return reader.header.revision
@@ -180,18 +180,20 @@ def keep_revoked(archive: Archive, catalog: Catalog, state: ScratchState) -> int
 
 def _later_backups(catalog: Catalog, state: ScratchState) -> list[FullBackup]:
     """Return the backups that may be newer than the state, newest first."""
-    index, time_ms = state.machine.applied_index, state.mark.time_ms
+    index, time_ms = state.machine.applied_index, state.point.time_ms
     bases = [each for each in catalog.bases if index_of(each) >= index and each != state.backup]
-    singles = [each for each in catalog.singles if mark_of(each).time_ms > time_ms]
+    ordinary_backups = [
+        each for each in catalog.ordinary_backups if point_of(each).time_ms > time_ms
+    ]
     if bases:
-        newer = [each for each in singles if each.started_at > bases[-1].started_at]
-        return [*singles[: len(singles) - len(newer)], *bases, *newer][::-1]
-    return singles[::-1]
+        newer = [each for each in ordinary_backups if each.started_at > bases[-1].started_at]
+        return [*ordinary_backups[: len(ordinary_backups) - len(newer)], *bases, *newer][::-1]
+    return ordinary_backups[::-1]
 
 
 def _lost_in_successor(archive: Archive, successor: Catalog, names: set[bytes]) -> set[bytes]:
     """Return the tokens that a later cluster's backups show as revoked, and warn about others."""
-    backups = sorted([*successor.singles, *successor.bases], key=attrgetter("started_at"))
+    backups = sorted([*successor.ordinary_backups, *successor.bases], key=attrgetter("started_at"))
     newest = next(_readable_names(archive, reversed(backups)), set())
     if not any(name.startswith((TOKEN, ENTERED)) for name in names & newest):
         return set()  # an unrelated cluster

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupError
-from anchor.backup.replay.catalog import Mark, mark_of
+from anchor.backup.replay.catalog import RestorePoint, point_of
 from anchor.fsm import FsmError, LiveKeys
 from anchor.fsm.replay import ReplayMachine, set_compacted
 from anchor.storage.errors import DiskFullError, StorageError, translate_os
@@ -58,14 +58,14 @@ class ScratchState:
         self.first_revision = machine.revision
 
     @property
-    def mark(self) -> Mark:
+    def point(self) -> RestorePoint:
         """The current position, with the time of the last change or else that of the backup."""
         machine = self.machine
-        time_ms = mark_of(self.backup).time_ms
+        time_ms = point_of(self.backup).time_ms
         if machine.revision != self.first_revision and machine.time_us:
             time_ms = -(-machine.time_us // 1000)
         revision = None if self.backup.position is None else machine.revision
-        return Mark(machine.applied_index, revision, time_ms)
+        return RestorePoint(machine.applied_index, revision, time_ms)
 
     def view(self) -> LiveKeys:
         """Return the records, without the keys of ended sessions."""

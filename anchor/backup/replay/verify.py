@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from anchor.backup.locations import LocationError
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay.archive import UnusableError
-from anchor.backup.replay.catalog import index_of, mark_of
+from anchor.backup.replay.catalog import index_of, point_of
 from anchor.backup.replay.encrypted import KeylessCheck
 from anchor.backup.replay.rebuild import Goal, replayed
 from anchor.backup.segments import GapRecord, gap_prefix, parse_gap_name
@@ -99,7 +99,7 @@ def _expired(archive: Archive, catalog: Catalog) -> set[object]:
 def _read_all(archive: Archive, catalog: Catalog) -> str:
     """Read the objects, so that ``archive.unusable`` is complete; return the full cluster ID."""
     cluster_id, reached = "", -1
-    for backup in (*catalog.singles, *catalog.bases):
+    for backup in (*catalog.ordinary_backups, *catalog.bases):
         if backup.position is not None and index_of(backup) > reached:
             with replayed(archive, catalog, [backup], Goal()) as state:
                 if state is not None:
@@ -148,7 +148,7 @@ def _has_expired(archive: Archive, catalog: Catalog, last_index: int) -> bool:
     if later is None or not earlier:
         return later is not None
     after = (each.earliest_ms for each in catalog.segments[len(earlier) :])
-    end_ms = min(next(filter(None, after), math.inf), mark_of(later).time_ms)
+    end_ms = min(next(filter(None, after), math.inf), point_of(later).time_ms)
     oldest_ms = next(filter(None, (each.earliest_ms for each in earlier)), end_ms)
     is_old = catalog.span().last.time_ms - end_ms >= _DAY_MS
     if not (archive.is_remote and is_old and end_ms - oldest_ms <= MAX_EXPIRY_DELAY_DAYS * _DAY_MS):

@@ -23,9 +23,9 @@ from typing import TYPE_CHECKING, cast
 
 from anchor.backup.locations import StoredObject
 from anchor.backup.locations.backups import (
-    Holdings,
+    NewestBackups,
     backups_in,
-    holdings_in,
+    newest_backups_in,
     parse_backup_name,
     short_id,
 )
@@ -165,7 +165,7 @@ class BackupListing:
     files: tuple[BackupFile, ...] = ()
     in_progress: tuple[BackupFile, ...] = ()  # partial files that other nodes may still be writing
     leftovers: tuple[str, ...] = ()  # names of files left behind by a crash
-    holdings: Holdings = Holdings()  # noqa: RUF009 - immutable; of all the cluster's timelines
+    newest_backups: NewestBackups = NewestBackups()  # noqa: RUF009 - immutable; of all the cluster's timelines
     other_clusters: frozenset[str] = frozenset()  # the short IDs of those that have backups here
     misdated: frozenset[str] = frozenset()  # of ``files``: seen with a date in the future
     other_timelines: frozenset[str] = frozenset()  # of any cluster, if they have backups here
@@ -282,7 +282,7 @@ def build_listing(
         tuple(files),
         tuple(in_progress),
         tuple(leftovers[:MAX_DELETIONS]),
-        holdings_in(location, by_name.values(), cluster_id),
+        newest_backups_in(location, by_name.values(), cluster_id),
         frozenset(map(cluster_of, timelines)) - {short_id(cluster_id)},
         other_timelines=timelines - {short_id(timeline)},
     )

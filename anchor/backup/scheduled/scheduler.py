@@ -229,7 +229,7 @@ class BackupScheduler:
         else:
             listing, seconds = self._list_directory(location, timeline), LIST_INTERVAL_SECONDS
         if not isinstance(listing, str):
-            self.location_memory.observe(listing.holdings, started_at)
+            self.location_memory.observe(listing.newest_backups, started_at)
         if isinstance(listing, str) or self.location_memory.is_paused:
             is_reported = isinstance(listing, str) or "location" in self.failures.current
             seconds = LIST_RETRY_SECONDS if is_reported else CHECK_SECONDS
@@ -271,7 +271,7 @@ class BackupScheduler:
             )
             self._host.events.emit("snapshot", warning, logging.WARNING)
         others = listing.other_clusters - {short_id(self._host.directory.identity.succeeds)}
-        if others - earlier.other_clusters and not listing.holdings.names:
+        if others - earlier.other_clusters and not listing.newest_backups.names:
             warning = (
                 f"{self.options.description} holds the data of another cluster "
                 f"({', '.join(sorted(others))}), and none of this one. If this node has lost its "

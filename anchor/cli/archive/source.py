@@ -108,7 +108,7 @@ class ArchiveSource:
             self._archive.on_read = progress.add
             state = self._resources.enter_context(state_at(self._archive, self._target_of(point)))
         print_warnings(self._archive)
-        print_note(f"read from the archive: cluster {state.backup.cluster} as of {state.mark}")
+        print_note(f"read from the archive: cluster {state.backup.cluster} as of {state.point}")
         return state
 
 
@@ -214,7 +214,7 @@ def restore(options: ArchiveOptions, point: Point | None, settings: Settings) ->
     target, progress = target_of(point), Progress("restoring")
     with open_archive(options, progress.add) as archive, progress:
         restored = restore_archive(archive, target, settings.directory, member)
-    origin = f"of cluster {restored.cluster_id} as of {restored.mark}"
+    origin = f"of cluster {restored.cluster_id} as of {restored.point}"
     print_restored(settings, member, origin, has_users=restored.has_users)
     if restored.revoked_tokens:
         revoked = counted(restored.revoked_tokens, "token that was", "tokens that were")

@@ -89,7 +89,7 @@ class Watch(_Events[Change]):
         """The revision up to which all changes were delivered; 0 before the watch starts."""
         return self._source.revision
 
-    async def begin_anew(self) -> None:
+    async def restart(self) -> None:
         """After Compacted, restart at the current revision, which ``revision`` then reports.
 
         Waits indefinitely for an unavailable cluster, and raises only permanent errors.
@@ -97,6 +97,8 @@ class Watch(_Events[Change]):
         async with self._reading:
             self._has_started = True
             await self._source.restart()
+
+    begin_anew = restart  # The name is released.
 
 
 class Leaders(_Events[Leader]):

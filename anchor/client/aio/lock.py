@@ -182,7 +182,7 @@ class Election:
 
         ``value`` identifies this candidate to the others.
         """
-        protocol = self._operations.holding(self._name, value, self._ttl)
+        protocol = self._operations.lock_protocol(self._name, value, self._ttl)
         return ContextCoroutine(self._win(Leadership(protocol, wait, on_lost)))
 
     async def _win(self, leadership: Leadership) -> Leadership:
@@ -198,7 +198,7 @@ class Election:
 
     async def leader(self) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return leader_of(await self._operations.lines_of(self._name).first())
+        return leader_of(await self._operations.lock_queue(self._name).first())
 
     def observe(self) -> Leaders:
         """Return an iterator that yields the current leader, then each new one."""

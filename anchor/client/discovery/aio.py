@@ -79,7 +79,7 @@ class Registration(BaseRegistration, AwaitsToSelf):
             managers = _managers_of(self._operations)
             usable = (m for m in managers if m.ttl_seconds == self._ttl_seconds and not m.is_ended)
             self._manager = next(usable, None) or _TaskManager(self._operations, self._ttl_seconds)
-            self._manager.add(self._record)
+            self._manager.add(self._state)
             try:
                 await self._first_attempt()
             except asyncio.CancelledError as error:  # the caller will not close it

@@ -78,11 +78,11 @@ class Registration(BaseRegistration):
             while self._manager is None:
                 if (manager := _managers.get(place)) is None:
                     manager = _ThreadManager(operations, credentials, self._ttl_seconds)
-                    manager.add(self._record)
+                    manager.add(self._state)
                     if _managers.setdefault(place, manager) is manager:
                         self._manager = manager
                         manager.start()
-                elif manager.add(self._record):
+                elif manager.add(self._state):
                     self._manager = manager
                 else:
                     time.sleep(0.001)  # It has ended, and its thread is about to remove it.

@@ -13,10 +13,10 @@ from anchor.client.core.callbacks import check_callable
 from anchor.client.core.fork_safety import detect_fork
 from anchor.client.core.sessions import MAX_TTL_SECONDS
 from anchor.client.discovery.manager import log
-from anchor.client.discovery.plan import DesiredState, Record
+from anchor.client.discovery.plan import DesiredState, RegistrationState
 from anchor.client.errors import ConfigTimeout
 from anchor.conventions import instance_states, instances
-from anchor.conventions.instance_states import FAILING, HEALTHY, Note
+from anchor.conventions.instance_states import FAILING, HEALTHY, StateRecord
 from anchor.settings import MAX_MESSAGE_BYTES
 
 if TYPE_CHECKING:
@@ -59,9 +59,9 @@ class BaseRegistration:
         self._ttl_seconds = float(ttl)
         self._manager: RegistrationManager | None = None
         self._has_crashed = False
-        starting = Note(self.instance, FAILING, datetime.now(UTC), "not healthy yet")
-        desired = self._healthy_state() if healthy else DesiredState(None, note=starting)
-        self._record = Record(self.key.encode(), on_error, desired)
+        starting = StateRecord(self.instance, FAILING, datetime.now(UTC), "not healthy yet")
+        desired = self._healthy_state() if healthy else DesiredState(None, record=starting)
+        self._state = RegistrationState(self.key.encode(), on_error, desired)
 
     def __repr__(self) -> str:
         return f"<Registration of {self.instance.address} as {self.key!r}>"
@@ -72,22 +72,22 @@ class BaseRegistration:
         detect_fork()
         if (manager := self._manager) is None or manager.is_ended:
             return False
-        return self._record.is_held and clock() < manager.expires_at
+        return self._state.is_held and clock() < manager.expires_at
 
     @property
     def error(self) -> ClientError | None:
         """Why the key cannot be updated, or None. Its ``code`` is "displaced" after a takeover."""
-        return self._record.error
+        return self._state.error
 
     @property
     def maintenance(self) -> str | None:
         """The operator's reason while maintenance keeps the instance out, or None."""
-        note = self._record.maintenance
-        return note.output if note else None
+        record = self._state.maintenance
+        return record.output if record else None
 
     def set_healthy(self, healthy: bool, reason: str = "") -> None:  # noqa: FBT001 - a setter
         """Add or remove the key in the background. ``reason`` is the message of a removal."""
-        manager, old = self._started(), self._record.desired
+        manager, old = self._started(), self._state.desired
         if manager.is_forked:
             warning = (
                 f"set_healthy({healthy}) has no effect after a fork, because {self.key} belongs to "
@@ -96,31 +96,37 @@ class BaseRegistration:
             warnings.warn(warning, RuntimeWarning, stacklevel=2)
             return
         if healthy and old.value is None:
-            manager.change(self._record, self._healthy_state())
+            manager.change(self._state, self._healthy_state())
         elif not healthy and not old.message:
             self._set_failing(reason)
 
     def _set_failing(self, reason: object, output: str = "") -> None:
         """Remove the key, or update why it is absent. ``output`` goes only into the record."""
-        old, message = self._record.desired, _message(reason, "the instance is unhealthy")
-        if old.note is None:  # It is closed.
+        old, message = self._state.desired, _message(reason, "the instance is unhealthy")
+        if old.record is None:  # It is closed.
             return
-        since = old.note.since if old.value is None else datetime.now(UTC)
-        note = Note(self.instance, FAILING, since, output or message, old.note.was_healthy)
+        since = old.record.since if old.value is None else datetime.now(UTC)
+        record = StateRecord(
+            self.instance, FAILING, since, output or message, old.record.was_healthy
+        )
         # If the first verdict is bad, a predecessor's key must not outlive it.
-        is_first = not old.message or (old.is_forced and old is not self._record.applied)
-        desired = DesiredState(None, message, is_forced=old.value is None and is_first, note=note)
-        self._started().change(self._record, desired)
+        is_first = not old.message or (old.is_forced and old is not self._state.applied)
+        desired = DesiredState(
+            None, message, is_forced=old.value is None and is_first, record=record
+        )
+        self._started().change(self._state, desired)
 
     def _healthy_state(self) -> DesiredState:
-        note = Note(
+        record = StateRecord(
             self.instance,
             HEALTHY,
             datetime.now(UTC),
             was_healthy=True,
             ttl_seconds=self._ttl_seconds,
         )
-        return DesiredState(instances.encode(self.instance, note.since), is_forced=True, note=note)
+        return DesiredState(
+            instances.encode(self.instance, record.since), is_forced=True, record=record
+        )
 
     def _started(self) -> RegistrationManager:
         detect_fork()
@@ -129,20 +135,20 @@ class BaseRegistration:
         return self._manager
 
     async def _first_attempt(self) -> None:
-        record = self._record
-        if record.desired.value is not None:
-            await self._started().wait_briefly(lambda: record.tried or record.error)
+        state = self._state
+        if state.desired.value is not None:
+            await self._started().wait_briefly(lambda: state.tried or state.error)
 
     async def _wait_registered(self, timeout: float | None) -> None:
         seconds = self._operations.timeout if timeout is None else timeout
         check_seconds(seconds, "timeout")
-        manager, record = self._started(), self._record
+        manager, state = self._started(), self._state
 
         def is_done() -> bool:
-            return self.is_registered and record.desired is record.applied
+            return self.is_registered and state.desired is state.applied
 
         def is_closed() -> bool:
-            return record.desired.is_last or manager.is_ended
+            return state.desired.is_last or manager.is_ended
 
         if not is_closed():
             await manager.runtime.wait_until(lambda: is_done() or is_closed(), seconds)
@@ -152,14 +158,14 @@ class BaseRegistration:
             text = f"{self.key} was not registered in {seconds:g} s"
             if (reason := self.maintenance) is not None:
                 text += f", because it is in maintenance: {reason}"
-            error = record.error or ConfigTimeout(text)
+            error = state.error or ConfigTimeout(text)
             raise error.with_traceback(None)
 
     def _closed_error(self) -> RuntimeError:
         return RuntimeError(f"the registration {self.key} is closed, or belongs to another process")
 
     def _release(self, reason: object) -> None:
-        self._started().release(self._record, _message(reason, CLOSED), is_crash=self._has_crashed)
+        self._started().release(self._state, _message(reason, CLOSED), is_crash=self._has_crashed)
 
     def _note_exit(self, kind: type[BaseException] | None) -> None:
         """Count an error as a crash, unlike an interrupt, a cancellation or ``sys.exit``."""
@@ -168,7 +174,7 @@ class BaseRegistration:
     async def _close(self, reason: object) -> None:
         manager = self._started()
         self._release(reason)
-        await manager.wait_briefly(lambda: manager.has_released(self._record))
+        await manager.wait_briefly(lambda: manager.has_released(self._state))
 
 
 def exit_reason(kind: type[BaseException] | None) -> str:

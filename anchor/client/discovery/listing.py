@@ -25,7 +25,7 @@ from anchor.conventions.instance_states import (
     HEALTHY,
     MAINTENANCE,
     instance_key,
-    parse_note,
+    parse_record,
     state_prefix,
     states_of,
 )
@@ -204,9 +204,9 @@ def _describing_name(name: bytes) -> bytes:
 
 
 def _address_in(key: bytes, value: bytes) -> str:
-    """Return the address in the value of an instance's key or of a note, or else ""."""
-    if (owner := instance_key(key)) and (note := parse_note(owner, value)):
-        return note.instance.address
+    """Return the address in the value of an instance's key or of a record, or else ""."""
+    if (owner := instance_key(key)) and (record := parse_record(owner, value)):
+        return record.instance.address
     with suppress(ValueError):
         return instances.parse(key, value).address
     return ""

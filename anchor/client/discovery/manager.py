@@ -40,7 +40,13 @@ from anchor.client.core.responses import (
 )
 from anchor.client.core.retry import TimeBudget
 from anchor.client.core.sessions import Session, open_session
-from anchor.client.discovery.plan import NUMBER_DIGITS, DesiredState, Found, Record, Step
+from anchor.client.discovery.plan import (
+    NUMBER_DIGITS,
+    DesiredState,
+    Plan,
+    RegistrationState,
+    StoredKey,
+)
 from anchor.client.errors import BadCredentials, ClientError, Refused
 from anchor.client.transactions import Key, outcome_of
 from anchor.conventions.instance_states import LOST, REFRESH_SECONDS, state_keys, state_prefix
@@ -86,13 +92,13 @@ class RegistrationManager:
         self._ttl_seconds = ttl_seconds
         self._round_seconds = min(ROUND_FRACTION * ttl_seconds, MAX_ROUND_SECONDS)
         self._lock = threading.RLock()  # orders ``add`` and the end
-        self._records: dict[Record, None] = {}
-        self._writers: dict[bytes, Record] = {}  # the last record that tried to put each key
+        self._states: dict[RegistrationState, None] = {}
+        self._writers: dict[bytes, RegistrationState] = {}  # the last to try to put each key
         self._session: Session | None = None
         self._own_numbers: deque[str] = deque(maxlen=100)  # of this session and earlier ones
         self._renew_at = self._check_at = -math.inf
         self._has_changes = self._is_overdue = False
-        self._unreported: dict[Record, ClientError] = {}
+        self._unreported: dict[RegistrationState, ClientError] = {}
         self._warnings: deque[str] = deque()
         self._warned_prefixes: set[bytes] = set()
         reset_after_fork(self)
@@ -101,49 +107,49 @@ class RegistrationManager:
         """Leave the keys to the parent process."""
         self.is_ended = self.is_forked = True
 
-    def add(self, record: Record) -> bool:
+    def add(self, state: RegistrationState) -> bool:
         """Start keeping a key. Returns False if this manager has ended."""
         if self.is_forked:
             return False
         with self._lock:
             if self.is_ended:
                 return False
-            self._records[record] = None
-        self.change(record, record.desired)
+            self._states[state] = None
+        self.change(state, state.desired)
         return True
 
-    def change(self, record: Record, desired: DesiredState) -> None:
-        """Replace a record's desired state, unless it was the last."""
-        if not record.desired.is_last and not self.is_ended:
-            record.desired, self._has_changes = desired, True
+    def change(self, state: RegistrationState, desired: DesiredState) -> None:
+        """Replace a registration's desired state, unless it was the last."""
+        if not state.desired.is_last and not self.is_ended:
+            state.desired, self._has_changes = desired, True
             self.runtime.notify()
 
-    def release(self, record: Record, message: str, *, is_crash: bool = False) -> None:
+    def release(self, state: RegistrationState, message: str, *, is_crash: bool = False) -> None:
         """Remove a key for good. A removal that is still pending keeps its message."""
-        old, note = record.desired, None
-        if is_crash and old.note:
-            note = replace(old.note, state=LOST, since=datetime.now(UTC), output=message)
-        is_pending = old.value is None and old is not record.applied and bool(old.message)
+        old, record = state.desired, None
+        if is_crash and old.record:
+            record = replace(old.record, state=LOST, since=datetime.now(UTC), output=message)
+        is_pending = old.value is None and old is not state.applied and bool(old.message)
         message = old.message if is_pending else message
         is_forced = is_pending and old.is_forced
-        self.change(record, DesiredState(None, message, is_forced, is_last=True, note=note))
+        self.change(state, DesiredState(None, message, is_forced, is_last=True, record=record))
 
     def release_all(self, message: str) -> None:
         """Remove all keys for good."""
-        for record in list(self._records):
-            self.release(record, message)
+        for state in list(self._states):
+            self.release(state, message)
         self._has_changes = True  # A canceled round may have left work.
 
-    def has_released(self, record: Record) -> bool:
-        """Return whether the record is gone, and the session too if no other needs it."""
-        return self.is_ended or (record not in self._records and bool(self._records))
+    def has_released(self, state: RegistrationState) -> bool:
+        """Return whether the registration is gone, and the session too if no other needs it."""
+        return self.is_ended or (state not in self._states and bool(self._states))
 
     async def wait_briefly(self, condition: Callable[[], object]) -> None:
         """Wait for the manager. In an outage only one caller waits, not each of hundreds."""
         if not self.is_ended and not await self.runtime.wait_until(
             lambda: condition() or self._is_overdue or self.is_ended, WAIT_SECONDS
         ):
-            self._is_overdue = any(record.error for record in list(self._records))
+            self._is_overdue = any(state.error for state in list(self._states))
 
     async def wait_until_ended(self, seconds: float) -> None:
         """Wait for the effect of ``release_all``."""
@@ -170,12 +176,12 @@ class RegistrationManager:
             except Exception as cause:  # noqa: BLE001 - a lack of memory must not end it for good
                 error = cause if isinstance(cause, ClientError) else ClientError(repr(cause))
                 self._check_at, is_first_period = -math.inf, True
-                for record in list(self._records):
-                    if record.desired.value is not None or record.desired is not record.applied:
-                        self._set_error(record, error)
+                for state in list(self._states):
+                    if state.desired.value is not None or state.desired is not state.applied:
+                        self._set_error(state, error)
                 self.runtime.notify()
                 await self.runtime.wait_until(lambda: self._has_changes, self._delay(error, delays))
-            if not self._records:
+            if not self._states:
                 await self._end()
             self.runtime.notify()
 
@@ -192,11 +198,11 @@ class RegistrationManager:
             )
             while self._warnings:
                 log.warning("%s", self._warnings.popleft())
-            for record in list(self._unreported):
-                error, name = self._unreported.pop(record), record.key.decode()
-                if record.on_error is None:
+            for state in list(self._unreported):
+                error, name = self._unreported.pop(state), state.key.decode()
+                if state.on_error is None:
                     log.warning("the registration %s is not being updated: %s", name, error)
-                elif failure := await self.runtime.call(record.on_error, error):
+                elif failure := await self.runtime.call(state.on_error, error):
                     log.error("a callback of the registration %s failed", name, exc_info=failure)
 
     async def _end(self) -> None:
@@ -204,48 +210,48 @@ class RegistrationManager:
             self._abandon_session()
             await session.close(self._budget())
         with self._lock:
-            self.is_ended = self.is_ended or not self._records
+            self.is_ended = self.is_ended or not self._states
 
     async def _round(self) -> None:
-        if len(self._writers) > len(self._records) + MAX_CLOSED_KEYS:
+        if len(self._writers) > len(self._states) + MAX_CLOSED_KEYS:
             self._abandon_session()
-        records = list(self._records)
+        states = list(self._states)
         started_at = clock()
         if is_full := started_at >= self._check_at:
-            records += [record for record in self._writers.values() if record not in self._records]
+            states += [state for state in self._writers.values() if state not in self._states]
         else:
-            records = [record for record in records if record.desired is not record.tried]
-        steps = []
-        for step in [Step(record, record.desired) for record in records]:
-            record, desired = step.record, step.desired
-            if desired is not record.tried or started_at >= record.read_at:
-                record.states_refusal = None
-            if desired.value or desired.note or desired.is_forced or record.session:
-                steps.append(step)
+            states = [state for state in states if state.desired is not state.tried]
+        plans = []
+        for plan in [Plan(state, state.desired) for state in states]:
+            state, desired = plan.state, plan.desired
+            if desired is not state.tried or started_at >= state.read_at:
+                state.states_refusal = None
+            if desired.value or desired.record or desired.is_forced or state.session:
+                plans.append(plan)
             else:
-                self._finish(step)
+                self._finish(plan)
         if is_full:
-            needs_session = any(step.needs_session for step in steps)
-            if needs_session and _are_intact(steps, await self._renew(), started_at):
-                for step in steps:
-                    step.record.error = None
-                steps, self._is_overdue = [], False
+            needs_session = any(plan.needs_session for plan in plans)
+            if needs_session and _are_intact(plans, await self._renew(), started_at):
+                for plan in plans:
+                    plan.state.error = None
+                plans, self._is_overdue = [], False
             self._check_at = started_at + self._round_seconds
-        steps.sort(key=lambda step: step.desired is step.record.tried)  # changes first
-        await self._in_batches(self._reconcile, steps)
+        plans.sort(key=lambda plan: plan.desired is plan.state.tried)  # changes first
+        await self._in_batches(self._reconcile, plans)
 
     async def _in_batches(
-        self, send: Callable[[list[Step]], Awaitable[None]], steps: list[Step]
+        self, send: Callable[[list[Plan]], Awaitable[None]], plans: list[Plan]
     ) -> None:
-        """Send the steps. A refusal affects only the keys that cause it."""
-        alone = [step for step in steps if _concerns_key(step.record.error)]
-        others = [step for step in steps if not _concerns_key(step.record.error)]
+        """Send the plans. A refusal affects only the keys that cause it."""
+        alone = [plan for plan in plans if _concerns_key(plan.state.error)]
+        others = [plan for plan in plans if not _concerns_key(plan.state.error)]
         batches = deque(others[n : n + BATCH_STEPS] for n in range(0, len(others), BATCH_STEPS))
-        batches.extend([step] for step in alone)
+        batches.extend([plan] for plan in alone)
         without_states = []
         while batches:
             batch = batches.popleft()
-            if clock() >= self._renew_at and any(step.needs_session for step in batch):
+            if clock() >= self._renew_at and any(plan.needs_session for plan in batch):
                 await self._renew()
             try:
                 await send(batch)
@@ -256,8 +262,8 @@ class RegistrationManager:
                     raise
                 elif half := len(batch) // 2:
                     batches += batch[:half], batch[half:]
-                elif batch[0].record.states_refusal is None:
-                    batch[0].record.states_refusal = error
+                elif batch[0].state.states_refusal is None:
+                    batch[0].state.states_refusal = error
                     without_states += batch
                 else:
                     self._refuse(batch[0], error)
@@ -265,72 +271,74 @@ class RegistrationManager:
         if without_states:
             await self._in_batches(self._reconcile, without_states)
 
-    async def _reconcile(self, steps: list[Step]) -> None:
-        keys = [key for step in steps for key in step.keys]
+    async def _reconcile(self, plans: list[Plan]) -> None:
+        keys = [key for plan in plans for key in plan.keys]
         body = json.dumps({"then": [Key(key).get() for key in keys]}).encode()
         request = _Read("POST", "/txn", body, JSON_CONTENT)
         response = await self._caller.call(request, self._budget())
         with parsing(response):
-            found = dict(zip(keys, map(Found.parse, json_object(response)["results"]), strict=True))
-        writes: dict[tuple[bool, str], list[Step]] = defaultdict(list)
-        for step in steps:
-            record, desired = step.record, step.desired
-            own_numbers = self._own_numbers if self._writers.get(record.key) is record else ()
-            step.found = {key: found[key] for key in step.keys}
-            step.plan(self._session_id, own_numbers, clock())
-            if found.get(record.held_key, Found()).value is None:
-                record.held_key = b""
-            if step.writes:
-                writes[desired.value is not None, desired.message].append(step)
-            elif desired.value is not None and not step.held_key:
-                record.held_key = b""
-                self._set_error(record, Refused("displaced", _DISPLACED, 409))
+            stored = dict(
+                zip(keys, map(StoredKey.parse, json_object(response)["results"]), strict=True)
+            )
+        writes: dict[tuple[bool, str], list[Plan]] = defaultdict(list)
+        for plan in plans:
+            state, desired = plan.state, plan.desired
+            own_numbers = self._own_numbers if self._writers.get(state.key) is state else ()
+            plan.stored = {key: stored[key] for key in plan.keys}
+            plan.compute(self._session_id, own_numbers, clock())
+            if stored.get(state.held_key, StoredKey()).value is None:
+                state.held_key = b""
+            if plan.writes:
+                writes[desired.value is not None, desired.message].append(plan)
+            elif desired.value is not None and not plan.held_key:
+                state.held_key = b""
+                self._set_error(state, Refused("displaced", _DISPLACED, 409))
             else:
-                self._finish(step)
+                self._finish(plan)
         for kind in sorted(writes):  # removals first
             await self._in_batches(self._write, writes[kind])
 
-    async def _write(self, steps: list[Step]) -> None:
+    async def _write(self, plans: list[Plan]) -> None:
         conditions, operations = [], []
-        for step in steps:
-            conditions += step.conditions()
-            operations += step.operations(self._session_id)
-            if step.held_key:
-                step.record.session, self._writers[step.record.key] = self._session_id, step.record
+        for plan in plans:
+            conditions += plan.conditions()
+            operations += plan.operations(self._session_id)
+            if plan.held_key:
+                plan.state.session, self._writers[plan.state.key] = self._session_id, plan.state
         body = json.dumps({"if": conditions, "then": operations}).encode()
-        headers = JSON_CONTENT | message_headers(steps[0].desired.message)
+        headers = JSON_CONTENT | message_headers(plans[0].desired.message)
         request = Request("POST", "/txn", body, headers | {"Idempotency-Key": secrets.token_hex()})
         outcome = outcome_of(await self._caller.call(request, self._budget()))
         if outcome.succeeded:
-            for step in steps:
-                self._finish(step, outcome.revision)
+            for plan in plans:
+                self._finish(plan, outcome.revision)
         else:
             self._check_soon()
 
-    def _finish(self, step: Step, written_revision: int = 0) -> None:
-        record, desired, key = step.record, step.desired, step.held_key
-        if key in step.writes:
-            record.mod_revision = written_revision
+    def _finish(self, plan: Plan, written_revision: int = 0) -> None:
+        state, desired, key = plan.state, plan.desired, plan.held_key
+        if key in plan.writes:
+            state.mod_revision = written_revision
         elif key:
-            record.mod_revision = step.found[key].mod_revision
-        if state_keys(record.key).record in step.writes:
-            record.refresh_at = clock() + jittered(REFRESH_SECONDS, 0.5)
-        refusal, now = record.states_refusal, clock()
-        pending_at = record.read_at if record.read_at > now else math.inf
+            state.mod_revision = plan.stored[key].mod_revision
+        if state_keys(state.key).record in plan.writes:
+            state.refresh_at = clock() + jittered(REFRESH_SECONDS, 0.5)
+        refusal, now = state.states_refusal, clock()
+        pending_at = state.read_at if state.read_at > now else math.inf
         if refusal and refusal.status == 403:
-            self._warn_once(record)
-            record.read_at = min(pending_at, now + REFRESH_SECONDS)
-        elif refusal or step.maintenance:
-            record.read_at = min(pending_at, now + REREAD_SECONDS)
+            self._warn_once(state)
+            state.read_at = min(pending_at, now + REFRESH_SECONDS)
+        elif refusal or plan.maintenance:
+            state.read_at = min(pending_at, now + REREAD_SECONDS)
         else:
-            record.read_at = record.refresh_at if key and desired.note else math.inf
-        record.held_key, record.maintenance, record.error = key, step.maintenance, None
-        record.tried = record.applied = desired
+            state.read_at = state.refresh_at if key and desired.record else math.inf
+        state.held_key, state.maintenance, state.error = key, plan.maintenance, None
+        state.tried = state.applied = desired
         if desired.is_last:
-            self._records.pop(record, None)
+            self._states.pop(state, None)
 
-    def _warn_once(self, record: Record) -> None:
-        prefix = state_prefix(record.key.rpartition(b"/")[0] + b"/")
+    def _warn_once(self, state: RegistrationState) -> None:
+        prefix = state_prefix(state.key.rpartition(b"/")[0] + b"/")
         if prefix not in self._warned_prefixes:
             self._warned_prefixes.add(prefix)
             self._warnings.append(
@@ -339,21 +347,21 @@ class RegistrationManager:
                 "grant that prefix too, and restart"
             )
 
-    def _refuse(self, step: Step, error: Refused) -> None:
-        record, desired = step.record, step.desired
-        self._set_error(record, error)
-        record.tried, record.states_refusal = desired, None  # The state keys were not the cause.
-        if record.session != self._session_id or error.status == 403:
-            record.held_key = b""
+    def _refuse(self, plan: Plan, error: Refused) -> None:
+        state, desired = plan.state, plan.desired
+        self._set_error(state, error)
+        state.tried, state.states_refusal = desired, None  # The state keys were not the cause.
+        if state.session != self._session_id or error.status == 403:
+            state.held_key = b""
         if desired.is_last:
-            self._records.pop(record, None)
-        if desired.value is None and self._session and record.session == self._session_id:
+            self._states.pop(state, None)
+        if desired.value is None and self._session and state.session == self._session_id:
             self._abandon_session()
 
-    def _set_error(self, record: Record, error: ClientError) -> None:
-        if record.error is None or _kind(record.error) != _kind(error):
-            self._unreported[record] = error
-        record.error = error
+    def _set_error(self, state: RegistrationState, error: ClientError) -> None:
+        if state.error is None or _kind(state.error) != _kind(error):
+            self._unreported[state] = error
+        state.error = error
 
     async def _renew(self) -> object:
         """Renew the session and return the revisions of its keys, or else open one."""
@@ -365,9 +373,9 @@ class RegistrationManager:
                 if not is_session_lost(error) and error.status != 403:
                     raise
                 self._abandon_session()
-                for record in list(self._records):
-                    if error.status != 403 and record.desired.value is not None:
-                        record.held_key = b""
+                for state in list(self._states):
+                    if error.status != 403 and state.desired.value is not None:
+                        state.held_key = b""
         if not self._session:
             self._session = await open_session(self._caller, self._ttl_seconds, self._budget())
             self._own_numbers.append(self._session_id[:NUMBER_DIGITS])
@@ -382,7 +390,7 @@ class RegistrationManager:
     def _abandon_session(self) -> None:
         self._session, self._renew_at = None, -math.inf
         self._check_soon()
-        self._writers = {key: each for key, each in self._writers.items() if each in self._records}
+        self._writers = {key: each for key, each in self._writers.items() if each in self._states}
 
     def _check_soon(self) -> None:
         self._check_at = min(self._check_at, clock() + RECHECK_SECONDS)
@@ -393,15 +401,15 @@ class RegistrationManager:
         return replace(TimeBudget.start(seconds, 0.0), renew_at=renew_at)
 
 
-def _are_intact(steps: list[Step], revisions: object, now: float) -> bool:
-    """Return whether all steps are applied, and the session has exactly the keys they wrote."""
-    wanted = [step.record for step in steps if step.needs_session]
-    wanted.sort(key=lambda record: record.held_key)
+def _are_intact(plans: list[Plan], revisions: object, now: float) -> bool:
+    """Return whether all plans are applied, and the session has exactly the keys they wrote."""
+    wanted = [plan.state for plan in plans if plan.needs_session]
+    wanted.sort(key=lambda state: state.held_key)
     return (
-        all(step.desired is step.record.applied for step in steps)
-        and all(now < step.record.read_at for step in steps)
-        and all(record.held_key for record in wanted)
-        and revisions == [record.mod_revision for record in wanted]
+        all(plan.desired is plan.state.applied for plan in plans)
+        and all(now < plan.state.read_at for plan in plans)
+        and all(state.held_key for state in wanted)
+        and revisions == [state.mod_revision for state in wanted]
     )
 
 

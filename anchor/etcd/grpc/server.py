@@ -20,7 +20,7 @@ from anchor.admission.control import AdmissionControl
 from anchor.admission.fair_queue import Ticket
 from anchor.admission.priorities import ALWAYS_ORDINARY_CALLS, Priority, priority_of_call
 from anchor.admission.timeouts import max_wait
-from anchor.conventions.client_limits import Holdings, LimitUse
+from anchor.conventions.client_limits import ClientCounts, LimitUse
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import KEEP_ALIVE, NEVER, PLAIN_HTTP, Call, Handler
@@ -124,9 +124,11 @@ class GrpcServer:
         self.accounting = accounting
         self.admission = admission or AdmissionControl()
         self._watch_limit = watch_limit
-        self._open_streams: defaultdict[str, Holdings] = defaultdict(Holdings)  # by method name
+        self._open_streams: defaultdict[str, ClientCounts] = defaultdict(
+            ClientCounts
+        )  # by method name
         if watch_limit is not None:
-            self._open_streams[_WATCH] = watch_limit.holdings
+            self._open_streams[_WATCH] = watch_limit.counts
         self._stream_clients: dict[Call, str] = {}
         # Takes the client, its token and the method's name. False: it has too many connections.
         self.admits_call: Callable[[Any, bytes | None, str], bool] | None = None
@@ -286,7 +288,7 @@ class GrpcServer:
         others = [
             each for name, each in self._open_streams.items() if name not in {_WATCH, PLAIN_HTTP}
         ]
-        fullest = max(others, key=lambda each: each.used, default=Holdings())
+        fullest = max(others, key=lambda each: each.used, default=ClientCounts())
         return fullest.use("grpc_streams", self._watch_limit.limit if self._watch_limit else 0)
 
     def dispatch(self, connection: Connection, call: Call, message: bytes) -> None:

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from socket import socket as Socket  # noqa: N812 - an attribute below has its name
 
-    from anchor.conventions.client_limits import Holdings
+    from anchor.conventions.client_limits import ClientCounts
 
 
 class Flushable(Protocol):
@@ -68,7 +68,7 @@ class ClientSocket(Protocol):
 class WatchLimit(Protocol):
     """The node's count of watch streams, which all APIs share."""
 
-    holdings: Holdings
+    counts: ClientCounts
     http2_requests: int
 
     @property

@@ -24,7 +24,7 @@ import gevent
 from gevent import get_hub, getcurrent
 from gevent.event import Event
 
-from anchor.conventions.client_limits import Holdings, LimitUse, client_name
+from anchor.conventions.client_limits import ClientCounts, LimitUse, client_name
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error
 from anchor.etcd.errors import EtcdError
@@ -97,16 +97,16 @@ class WatchService:
         self.progress_seconds = progress_seconds
         self.history = ChunkCache(context.store.watches)
         self.responses = SharedResponses(context)
-        self.holdings = Holdings()
+        self.counts = ClientCounts()
         self.streams: set[_WatchStream] = set()
 
     def use(self) -> LimitUse:
         """Return the use of the node's limit on watches."""
-        return self.holdings.use("watches", MAX_WATCHES)
+        return self.counts.use("watches", MAX_WATCHES)
 
     def stream_use(self) -> LimitUse:
         """Return the use of the fullest stream."""
-        count, client = max((each.holding for each in self.streams), default=(0, ""))
+        count, client = max((each.count_and_client for each in self.streams), default=(0, ""))
         return LimitUse("watches_per_stream", MAX_STREAM_WATCHES, count, client, count)
 
     def watch(
@@ -151,7 +151,7 @@ class _WatchStream:
         )
 
     @property
-    def holding(self) -> tuple[int, str]:
+    def count_and_client(self) -> tuple[int, str]:
         """The number of watches, and their client."""
         return len(self._watchers), self._client
 
@@ -201,7 +201,7 @@ class _WatchStream:
 
     def _release(self, watcher: Watcher) -> None:
         watcher.unsubscribe(self._store.watches)
-        self._service.holdings.remove(self._client)
+        self._service.counts.remove(self._client)
 
     def _mark_lagging(self) -> None:
         self._store.watches.lagging.add(self, ETCD_JSON if self._as_json else GRPC)
@@ -414,7 +414,7 @@ class _WatchStream:
         if watcher.wants_progress:
             self._progress.notify_periodically(self._service.progress_seconds)
         self._watchers[watcher.watch_id] = watcher
-        self._service.holdings.add(self._client)
+        self._service.counts.add(self._client)
         self._queue_response(pb.WatchResponse(watch_id=watcher.watch_id, created=True))
         is_abandoned = is_from_long_history(start, self._store.state.revision)
         if is_abandoned or 0 < start < self._store.state.compacted:
@@ -440,11 +440,11 @@ class _WatchStream:
             return _DUPLICATE_ID
         if denial := self._denial(scope, event_format):
             return denial
-        holdings = self._service.holdings
+        counts = self._service.counts
         if len(self._watchers) >= MAX_STREAM_WATCHES:
             problem = f"a stream allows {MAX_STREAM_WATCHES}"
-        elif not holdings.admits(MAX_WATCHES, self._client):
-            held = holdings.held_by(self._client)
+        elif not counts.admits(MAX_WATCHES, self._client):
+            held = counts.held_by(self._client)
             problem = f"this node allows {MAX_WATCHES}, and {self._client} holds {held}"
         else:
             return ""

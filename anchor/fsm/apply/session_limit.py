@@ -19,7 +19,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING
 
-from anchor.conventions.client_limits import Holdings
+from anchor.conventions.client_limits import ClientCounts
 from anchor.fsm.encoding.session_records import USED_INDEX
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ class ProtectedSessions:
     """The protected sessions, and how many each client holds."""
 
     def __init__(self) -> None:
-        self.holdings = Holdings()
+        self.counts = ClientCounts()
         self._clients: dict[bytes, str] = {}
 
     def __contains__(self, full_id: bytes) -> bool:
@@ -43,10 +43,10 @@ class ProtectedSessions:
         if self._clients.get(full_id) == client:
             return
         if (before := self._clients.pop(full_id, None)) is not None:
-            self.holdings.remove(before)
+            self.counts.remove(before)
         if client is not None:
             self._clients[full_id] = client
-            self.holdings.add(client)
+            self.counts.add(client)
 
 
 class EvictionQueue:

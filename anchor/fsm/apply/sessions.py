@@ -114,7 +114,7 @@ class Sessions:
         self._stored_index = stored_index
         self._expiry_heap: list[tuple[int, bytes]] = []
         self._protected = ProtectedSessions()
-        self.holdings = self._protected.holdings  # includes staged changes
+        self.counts = self._protected.counts  # includes staged changes
         self._evictable = EvictionQueue(self._by_id, self._protected.__contains__)
         self._staged_numbers: set[bytes] = set()  # of sessions that ended, or whose keys changed
         self._without_keys = EvictionQueue(self._by_id, self._attached.__contains__)
@@ -254,8 +254,8 @@ class Sessions:
             while len(self._by_id) >= limit:
                 self.remove(self._without_keys.pop(), context)
             return True
-        held = self.holdings.held_by(command.client or _client_of_owner(command.owner))
-        if not admits(limit, self.holdings.used, held):
+        held = self.counts.held_by(command.client or _client_of_owner(command.owner))
+        if not admits(limit, self.counts.used, held):
             return False
         if not admits(limit, len(self._by_id), held):
             self.remove(self._evictable.pop(), context)

@@ -3,14 +3,14 @@
 from datetime import UTC, datetime
 
 from anchor.conventions import instances
-from anchor.conventions.instance_states import Note, state_keys
+from anchor.conventions.instance_states import StateRecord, state_keys
 
 
 def keys_of(service, address, state, output=""):
     instance, now = instances.new_instance(service, address, {}), datetime.now(UTC)
     key = f"services/{service}/{instance.id}".encode()
-    names, note = state_keys(key), Note(instance, state, now, output).encode()
-    keys = {names.record: Note(instance, "healthy", now, was_healthy=True).encode()}
+    names, note = state_keys(key), StateRecord(instance, state, now, output).encode()
+    keys = {names.record: StateRecord(instance, "healthy", now, was_healthy=True).encode()}
     keys |= {
         "healthy": {key: instances.encode(instance, now)},
         "failing": {names.record: note, names.standby: b""},

@@ -151,7 +151,7 @@ def test_long_outage_keeps_a_bounded_number_of_marks(one, monkeypatch):
     (node,) = one.members
     node.storage.failing = {"list"}
     assert one.run(30, writes=True) == pytest.approx(29.8)
-    assert len(node.archiver._backlog._marks) <= 16
+    assert len(node.archiver._backlog._samples) <= 16
     node.storage.failing = set()
     one.run(7)
     assert one.is_archived_after()

@@ -133,7 +133,7 @@ class FakeWatch:
             self._is_compacted = False
             raise Compacted("gone", 9)
 
-    def begin_anew(self) -> None:
+    def restart(self) -> None:
         """Restart with no further changes."""
         self.revision, self._keys = 9, ()
 

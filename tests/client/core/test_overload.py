@@ -17,7 +17,7 @@ from anchor.client.core import backoff
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.retry import RetryingCaller, TimeBudget
 from anchor.client.discovery.manager import RegistrationManager
-from anchor.client.discovery.plan import DesiredState, Record
+from anchor.client.discovery.plan import DesiredState, RegistrationState
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import Refused
 
@@ -118,7 +118,7 @@ def lock(world, ttl, limit=1):
 
 def register(world, ttl):
     manager = RegistrationManager(world.caller(), world, ttl)
-    manager.add(Record(b"k", None, DesiredState(b"v")))
+    manager.add(RegistrationState(b"k", None, DesiredState(b"v")))
     world.run(0, manager.keep())
     return manager
 
@@ -179,7 +179,7 @@ def test_a_registration_renews_while_another_is_rejected(world, ttl):
     manager = register(world, ttl)
     world.run(0.1)
     world.admits = lambda: False
-    manager.add(Record(b"other", None, DesiredState(b"v")))
+    manager.add(RegistrationState(b"other", None, DesiredState(b"v")))
     world.run(60)
     assert max(gaps([0, *world.times("/keepalive"), 60])) < 0.6 * ttl
     assert len(world.requests) < 60 * (2 + 9 / ttl)

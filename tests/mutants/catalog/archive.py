@@ -45,7 +45,7 @@ ARCHIVE = (
         "user-changes-wait-a-minute",
         "a change without a revision, such as a revoked token, misses the archive's 10 s",
         "backup/continuous/backlog.py",
-        " or mark.changed_index > head.log_index",
+        " or sample.changed_index > head.log_index",
         "",
         Tested(f"{_ARCHIVER}::test_changes_without_a_revision_do_not_wait"),
     ),

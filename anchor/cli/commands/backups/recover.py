@@ -183,10 +183,10 @@ def _describe(state: Survivor, witness: WitnessReport | None) -> str:
 
 def _restore_advice(state: Survivor) -> str:
     """Offer the archive, which may have the writes that only the lost nodes had."""
-    from anchor.backup.scheduled.location_memory import read_remembered  # noqa: PLC0415 - slow
+    from anchor.backup.scheduled.location_memory import read_known_location  # noqa: PLC0415 - slow
 
-    remembered = read_remembered(state.path)
-    if not any("@" in name for name in remembered.holdings.names):
+    remembered = read_known_location(state.path)
+    if not any("@" in name for name in remembered.newest_backups.names):
         return ""
     location = printable(remembered.address, 1000)
     return (

@@ -17,7 +17,7 @@ from anchor.client.core.credentials import VARIABLES
 from anchor.client.core.token_file import TokenFile
 from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.conventions import instances
-from anchor.discovery.registrar import DRAIN_SECONDS, Registrar
+from anchor.discovery.agent import DRAIN_SECONDS, RegistrationAgent
 from anchor.runner.checks import FALL, INTERVAL_SECONDS, RISE, TIMEOUT_SECONDS, Health, parse_check
 from anchor.runner.command import CommandError, shell_exit_code
 from anchor.system.line_writer import unblock_stderr
@@ -40,13 +40,13 @@ def run(plan: RunSubcommand) -> int:
         plan.seconds("check-interval") or INTERVAL_SECONDS,
         plan.seconds("check-timeout") or TIMEOUT_SECONDS,
     )
-    registrar = Registrar(
+    agent = RegistrationAgent(
         open_registration=partial(_open_registration, plan), command=server_of(plan),
         check=plan.options.get("check", ""), health=health, reporter=reporter,
         drain_seconds=DRAIN_SECONDS if drain_seconds is None else drain_seconds,
     )  # fmt: skip
     try:
-        return shell_exit_code(registrar.run())
+        return shell_exit_code(agent.run())
     except CommandError as error:
         return fail(reporter.subject, str(error), ERROR)
 

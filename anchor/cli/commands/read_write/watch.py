@@ -169,7 +169,7 @@ class PendingChanges:
         """Collect changes indefinitely. ``take`` raises a fatal error."""
         try:
             while self._collect_until_compacted():
-                self._watch.begin_anew()
+                self._watch.restart()
                 self._add(b"\n", self._watch.revision)
                 self._due.set()
         except ClientError as error:

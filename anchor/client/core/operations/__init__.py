@@ -162,19 +162,21 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
             self._endpoints, pool, rng, sleep, discovers_members=discovers_members
         )
 
-    def lines_of(self, name: str | bytes) -> LockQueue:
+    def lock_queue(self, name: str | bytes) -> LockQueue:
         """Return a reader for a lock's queue of holder and waiters."""
         return LockQueue(self._caller, name, self._timeouts)
 
-    def holding(
+    def lock_protocol(
         self, name: str | bytes, value: str | bytes | None, ttl: float, limit: int = 1
     ) -> LockProtocol:
         """Return the object that acquires and renews a lock; ``value`` identifies the holder."""
         holder = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
-        return LockProtocol(self.lines_of(name), holder, ttl, limit)
+        return LockProtocol(self.lock_queue(name), holder, ttl, limit)
+
+    lines_of, holding = lock_queue, lock_protocol  # The names are released.
 
     def observe_leader(self, name: str | bytes) -> LeaderObserver:
         """Return an observer of a lock's successive holders."""
-        queue = self.lines_of(name)
+        queue = self.lock_queue(name)
         changes = ResumingWatch(self._caller, {"prefix": queue.prefix}, queue.timeouts, None, None)
         return LeaderObserver(self._caller, queue, changes)

@@ -38,10 +38,12 @@ class ClusterOperations(BaseOperations):
             return json_object(await self._call(STATUS, timeout))
         return json_object(await self._send_once(endpoint, STATUS, self._seconds(timeout)))
 
-    async def see_that_it_works(self, endpoint: str) -> Literal[True]:
+    async def ping(self, endpoint: str) -> Literal[True]:
         """Return True if the endpoint responds promptly, or raise ConnectionBroken."""
         await self._caller.check_alive(self._endpoints.endpoint_for(endpoint))
         return True
+
+    see_that_it_works = ping  # The name is released.
 
     async def why_not_ready(self, endpoint: str, *, timeout: float | None = None) -> str | None:
         """Return why a node is not ready to serve, or None if it is ready."""

@@ -123,7 +123,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         ``value`` identifies the holder to other clients. ``on_lost`` is called without arguments if
         the lock is lost; the blocking client calls it from a background thread.
         """
-        return self._make_lock(self.holding(name, value, ttl), wait, on_lost)
+        return self._make_lock(self.lock_protocol(name, value, ttl), wait, on_lost)
 
     def semaphore(  # noqa: PLR0913 - the lock's options
         self,
@@ -141,7 +141,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         give different limits, no holder's limit is exceeded; ``lock`` has a limit of 1. The other
         arguments are those of ``lock``.
         """
-        return self._make_lock(self.holding(name, value, ttl, limit), wait, on_lost)
+        return self._make_lock(self.lock_protocol(name, value, ttl, limit), wait, on_lost)
 
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> ElectionT:
         """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""

@@ -46,7 +46,7 @@ _POLL_SECONDS = 0.25
 
 
 @dataclass(kw_only=True)
-class Registrar:
+class RegistrationAgent:
     """Runs the command and the checks of one instance. ``check`` and the command may be empty."""
 
     open_registration: Callable[[Callable[[Exception], None]], Registration]
