@@ -96,7 +96,7 @@ def running_server(directory: Path) -> Iterator[Server]:
 
 def _write_files(directory: Path) -> list[str]:
     """Write the users and the certificates; return the flags that name them."""
-    from anchor.security.pki_directory import CertificateAuthority  # noqa: PLC0415 - slow
+    from anchor.security.certificates import CertificateAuthority  # noqa: PLC0415 - slow
 
     identities = [
         {

@@ -16,9 +16,9 @@ from anchor.api.console import BrowserRedirect, rejection_page
 from anchor.api.etcd_gateway import GatewayError, auth_error_for
 from anchor.api.http.fast_parser import GATEWAY_CALLS, KEEP_ALIVE_ROUTE
 from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
-from anchor.api.http.request_headers import CERT_USER, JSON_BODY
 from anchor.api.http.responses import Problem, bad_request, method_not_allowed, send
 from anchor.api.http.target import HOST, KEY_ROUTE
+from anchor.api.http.wsgi import CERT_USER, JSON_BODY
 from anchor.api.kv.single_key import METHODS, SingleKeyHandler
 from anchor.api.limits import Limits
 from anchor.api.net.accounting import HttpAccounting

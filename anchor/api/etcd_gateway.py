@@ -28,8 +28,8 @@ from gevent import GreenletExit
 from gevent.event import Event
 from gevent.lock import Semaphore
 
-from anchor.api.http.request_headers import CONNECTION, read_request_body
 from anchor.api.http.responses import Problem, Response, StreamedResponse, send
+from anchor.api.http.wsgi import CONNECTION, read_request_body
 from anchor.api.net.accounting import MeasuredStream
 from anchor.api.net.streaming import StreamHandoff, run_while_connected
 from anchor.etcd import etcd_pb2 as pb

@@ -60,8 +60,10 @@ from anchor.api.admin.users import (
 )
 from anchor.api.console import get_file, redirect_to_console
 from anchor.api.etcd_gateway import GatewayHandler, UnaryGateway, reject_v2
-from anchor.api.kv.collection import BulkImporter, delete_keys, get_keys, import_keys
-from anchor.api.kv.history import compact, erase, list_changes, list_differences, resolve_point
+from anchor.api.kv.bulk_import import BulkImporter
+from anchor.api.kv.collection import delete_keys, get_keys, import_keys
+from anchor.api.kv.compaction import compact, erase
+from anchor.api.kv.history import list_changes, list_differences, resolve_point
 from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.service_states import list_states

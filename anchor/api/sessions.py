@@ -18,8 +18,8 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.body import parse_object
-from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import Problem, Response, bad_request, json_response, ok, send
+from anchor.api.http.wsgi import read_json_body
 from anchor.conventions.protocols import HISTORY_PROTOCOL, SESSIONS_PROTOCOL, UNIQUE_IDS_PROTOCOL
 from anchor.fsm import (
     BATCH_POSITION_BITS,

@@ -12,7 +12,8 @@ Each row imports only those below it. A node runs the first two, and passes them
 ``segment_writer.py``  writes segments and gap records
 ``restore.py``         restores a full backup
 ``file_writer.py``     produces a full backup from a node's state
-``timelines.py``       timelines, their markers, and how far each reaches
+``survey.py``          finds out how far a timeline reaches
+``timelines.py``       timelines and their markers
 ``file_format.py``     the format of a full backup
 ``segments.py``        the format and the names of segments and gap records
 ``locations/``         directories and S3, and encryption

@@ -54,15 +54,16 @@ from anchor.raft import Configuration, HardState, Member
 from anchor.settings import LOCK_FILE, join_address, split_address
 from anchor.storage import inspection
 from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, DataDirectory, generation_path
-from anchor.storage.directory_lock import DirectoryLock, check_owner
+from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import ForeignDirectoryError, StorageError
 from anchor.storage.formats import unreadable_state
 from anchor.storage.hard_links import TableLinker
-from anchor.storage.inspection import without_torn_tails
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.sync_mark import SyncMark
+from anchor.storage.ownership import check_owner
 from anchor.storage.state.database import RocksState
+from anchor.storage.torn_tails import without_torn_tails
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -28,13 +28,14 @@ from anchor.raft import Configuration, HardState, Member, SnapshotMetadata
 from anchor.settings import LOCK_FILE
 from anchor.storage import inspection
 from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, STATE, DataDirectory, generation_path
-from anchor.storage.directory_lock import FILE_SYSTEM_ENTRIES, DirectoryLock, check_owner
+from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import DiskFullError, ForeignDirectoryError, StorageError
 from anchor.storage.formats import protocol_of, with_format_for
-from anchor.storage.inspection import without_torn_tails
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
+from anchor.storage.ownership import FILE_SYSTEM_ENTRIES, check_owner
 from anchor.storage.state.database import BulkState
+from anchor.storage.torn_tails import without_torn_tails
 from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:

@@ -27,7 +27,7 @@ from anchor.fsm.mvcc.records import (
     whole_bytes,
 )
 from anchor.node.consistency import Consistency
-from anchor.node.diskspace.manager import history_room_bytes
+from anchor.node.diskspace.history_trim import history_room_bytes
 from anchor.replica.errors import NodeError
 from anchor.storage.state.view import StateView
 

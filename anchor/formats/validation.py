@@ -6,8 +6,9 @@ import json
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.api.http.key_json import text_to_bytes
 from anchor.api.http.responses import Problem
-from anchor.api.kv.ndjson import NdjsonReader, text_to_bytes
+from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.limits import Limits
 from anchor.formats.text import ImportFormatError
 from anchor.settings import MAX_VALUE_BYTES_LIMIT

@@ -18,6 +18,7 @@ The files
 ===================  ===============================================================================
 ``startup.py``       builds a node from its settings; ``dependencies.py`` lists what it needs
 ``node.py``          wires the components together and runs their background tasks
+``peer_handler.py``  passes the messages of other nodes to those components
 ``store.py``         the parts that the APIs use
 ``work_loop.py``     drives the replica, and knows whether the node is serving
 ``log_sync.py``      syncs the log without blocking the event loop

@@ -112,7 +112,7 @@ def unused_prefix(parent: bytes) -> bytes:
 def within_room(plan: Plan, rooms: Iterable[Mapping[str, Any]], *, spares_history: bool) -> Plan:
     """Lower ``max_bytes`` to what every member has room for. It may then allow no write.
 
-    ``rooms`` are the members' reports; see :mod:`anchor.diagnostics.topics`.
+    ``rooms`` are the members' reports; see :mod:`anchor.diagnostics.bench_capacity`.
     """
     limits = []
     for room in rooms:

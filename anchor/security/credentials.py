@@ -15,19 +15,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted
-from anchor.security.expiry import ChainCertificate, cas_in, certificates_in, verified_chain
+from anchor.security.client_hello import prefers_x25519
+from anchor.security.expiry import ChainCertificate, cas_in, certificates_in
+from anchor.security.identities import Identities, NotANode
 from anchor.security.names import (
-    ANY_NODE,
-    NODE_URI,
-    USER_URI,
-    canonical_host,
-    common_name_in,
     covers_node,
-    is_valid_name,
     names_in,
-    nodes_in,
-    uris_in,
-    user_in,
 )
 from anchor.security.validation import (
     BadCredentials,
@@ -37,13 +30,11 @@ from anchor.security.validation import (
     reject,
     validate,
 )
-from anchor.security.x509 import allows_server_authentication
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
     from pathlib import Path
 
-    from anchor.settings import CredentialFiles, IdentityRules
+    from anchor.settings import CredentialFiles
 
 __all__ = ["DAY_SECONDS", "RELOAD_SECONDS", "BadCredentials", "Credentials", "TlsContexts", "load"]
 
@@ -192,143 +183,3 @@ def _check_directory(certificate: Path, node_id: str) -> None:
             certificate.parent,
             f"holds the directories of all nodes; this node's is {node_directory}",
         )
-
-
-# --------------------------------------------------------------------- client hello
-# Parses as much of a TLS ClientHello (RFC 8446 §4.1.2) as is needed to choose a curve.
-#
-# A Python ``SSLContext`` supports one curve. With the wrong one, a TLS 1.3 client must retry.
-
-_SESSION_ID_OFFSET = 43  # record header, handshake header, version and 32 random bytes
-_GROUPS, _KEY_SHARE = 10, 51  # the extensions supported_groups and key_share
-_X25519 = b"\x00\x1d"
-# How a key share starts: the group, the key length and, for P-256, the point format.
-_X25519_SHARE, _P256_SHARE = b"\x00\x1d\x00\x20", b"\x00\x17\x00\x41\x04"
-
-
-def prefers_x25519(hello: bytes) -> bool:
-    """Return whether the client sent an X25519 key share, or must retry anyway and supports it.
-
-    Always False for TLS 1.2, where OpenSSL accepts a client certificate only on the server's curve.
-    """
-    if _X25519_SHARE in hello:
-        return True
-    if _P256_SHARE in hello:
-        return False
-    extensions = _extensions(hello)
-    groups = extensions.get(_GROUPS, b"")
-    return _KEY_SHARE in extensions and _X25519 in (
-        groups[offset : offset + 2] for offset in range(2, len(groups), 2)
-    )
-
-
-def _extensions(hello: bytes) -> dict[int, bytes]:
-    """Return the extensions received so far, by type. OpenSSL reports malformed input later."""
-    offset = _SESSION_ID_OFFSET
-    for size_bytes in (1, 2, 1):  # session id, cipher suites, compression methods
-        offset += size_bytes + int.from_bytes(hello[offset : offset + size_bytes])
-    offset += 2
-    extensions = {}
-    while offset + 4 <= len(hello):
-        end = offset + 4 + int.from_bytes(hello[offset + 2 : offset + 4])
-        extensions[int.from_bytes(hello[offset : offset + 2])] = hello[offset + 4 : end]
-        offset = end
-    return extensions
-
-
-# --------------------------------------------------------------------- identity
-# Decides which nodes or which user a verified certificate identifies.
-#
-# anchor's own URIs always decide (``names.py``). A certificate without them identifies nobody,
-# unless the operator has enabled a rule of :class:`~anchor.settings.IdentityRules`:
-#
-# - On the client port, its common name is a user name.
-# - On the peer port, it identifies any node if one of its names is listed. Without a list, it does
-#   so if it comes from a separate peer CA: no CA of the client port may have signed any part of its
-#   chain. That is checked in each handshake, because the two CA files do not show whether one CA
-#   descends from the other.
-#
-# A certificate that does not allow server authentication is a client's, whatever its names.
-
-_MAX_NAME_CHARACTERS = 200
-_LIST_HINT = "list the nodes in --peer-cert-allowed-cn or --peer-cert-allowed-hostname"
-
-
-class NotANode(Exception):  # noqa: N818 - reads as a result
-    """A certificate identifies no node. The message completes "not a node certificate: "."""
-
-
-@dataclass(frozen=True, slots=True)
-class Identities:
-    """The operator's rules, and the CAs that the client port trusts."""
-
-    rules: IdentityRules
-    client_cas: frozenset[ChainCertificate]
-    client_trusted: frozenset[bytes] = frozenset()  # its whole CA file as DER, also the non-CAs
-
-    def user_of(self, certificate: Mapping[str, object]) -> str:
-        """Return the user of a verified client certificate, or "" if it names none."""
-        uris = uris_in(certificate)
-        if not self.rules.users_by_common_name or _has_identity(uris):
-            return user_in(uris)
-        name = common_name_in(certificate)
-        if not name or is_valid_name(name):
-            return name
-        # With its quotes, an invalid name matches no user and is safe to log.
-        return ascii(name[:_MAX_NAME_CHARACTERS])
-
-    def nodes_of(self, session: ssl.SSLObject) -> frozenset[str]:
-        """Return the node ids of the other side of a completed handshake. Raises NotANode."""
-        certificate, rules = session.getpeercert() or {}, self.rules
-        uris = uris_in(certificate)
-        nodes = nodes_in(uris)
-        if not nodes and (_has_identity(uris) or not certificate):
-            raise NotANode(f"it is for {_printable(', '.join(uris))}")
-        common_name = common_name_in(certificate)
-        name = _printable(common_name)
-        der = session.getpeercert(binary_form=True) or b""
-        if not allows_server_authentication(der):
-            raise NotANode(f"it is for the client {name} and does not allow server authentication")
-        if nodes:
-            return nodes
-        if rules.peer_common_names or rules.peer_hosts:
-            hosts = _hosts_in(certificate)
-            if common_name not in rules.peer_common_names and hosts.isdisjoint(rules.peer_hosts):
-                raise NotANode(
-                    f"its common name ({name}) is not in --peer-cert-allowed-cn, and its hosts "
-                    f"({_printable(', '.join(sorted(hosts)))}) are not in "
-                    "--peer-cert-allowed-hostname"
-                )
-        elif not rules.has_peer_ca:
-            raise NotANode(
-                f"it is for {name} and lacks the URI {NODE_URI}ID; {_LIST_HINT}, or set a separate "
-                "--peer-trusted-ca-file"
-            )
-        elif der in self.client_trusted or self._may_be_a_client(session):
-            raise NotANode(
-                f"it is for {name}, and its CA also signs for clients; {_LIST_HINT} "
-                "(anchor.pyz help etcd-tls)"
-            )
-        return frozenset({ANY_NODE})
-
-    def _may_be_a_client(self, session: ssl.SSLObject) -> bool:
-        chain = verified_chain(session)
-        return not chain or any(
-            each.is_issued_by(ca) or (each.subject, each.key_id) == (ca.subject, ca.key_id)
-            for each in chain
-            for ca in self.client_cas
-        )
-
-
-def _has_identity(uris: list[str]) -> bool:
-    return any(uri.startswith((NODE_URI, USER_URI)) for uri in uris)
-
-
-def _hosts_in(certificate: Mapping[str, object]) -> set[str]:
-    """Return the DNS names and IP addresses, in the form of ``IdentityRules.peer_hosts``."""
-    names = (*names_in(certificate, "DNS"), *names_in(certificate, "IP Address"))
-    return set(map(canonical_host, names))
-
-
-def _printable(names: str) -> str:
-    return ascii(names[:_MAX_NAME_CHARACTERS])[1:-1] or "no name"

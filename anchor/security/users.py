@@ -20,21 +20,19 @@ A record is a JSON object. A record that this version cannot read grants nothing
 from __future__ import annotations
 
 import hashlib
-import hmac
 import json
-import re
 import secrets
 import time
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
-from anchor.security.names import escape_name
+from anchor.security.passwords import LOGIN_PREFIX, is_login_token
 from anchor.security.permissions import NO_PERMISSIONS, Permissions, combine_permissions
 from anchor.security.tokens import PLAINTEXT_PREFIX, TOKEN_PREFIX
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
     from anchor.fsm import KeyRange
 
@@ -315,67 +313,3 @@ def _decode_range(texts: list[str | None]) -> KeyRange:
     if start is None or not isinstance(texts, list):
         raise ValueError("a key range has no start")
     return start.encode("latin-1"), None if end is None else end.encode("latin-1")
-
-
-# --------------------------------------------------------------------- passwords
-# Password hashes (scrypt, RFC 7914) and login tokens, for clients that use passwords.
-#
-# A user who was restored from an etcd snapshot keeps etcd's bcrypt hash until the password changes.
-#
-# A login token is valid for one to two days and is not stored. It is an HMAC of the user name and
-# password hash under a key that all members share and rotate daily.
-
-LOGIN_PREFIX = b"login_"
-_COST, _BLOCKS, _PARALLEL = 1 << 14, 8, 1  # 16 MiB and about 50 ms
-_SALT_BYTES = 16
-
-MAX_BCRYPT_COST = 14  # about 1 s per login; etcd's default of 10 takes as long as scrypt
-_BCRYPT_HASH = re.compile(r"\$2[aby]\$([0-9]{2})\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
-_BCRYPT_PASSWORD_BYTES = 72  # etcd ignores the rest
-
-
-def hash_password(password: str) -> str:
-    """Return a salted hash of the password. This is slow; call it in a thread."""
-    salt = secrets.token_bytes(_SALT_BYTES)
-    return f"{salt.hex()}${_digest(password, salt).hex()}"
-
-
-def verify_password(password: str, password_hash: str) -> bool:
-    """Check a password, taking the same time if there is no hash. Call it in a thread."""
-    if is_bcrypt_hash(password_hash):
-        import bcrypt  # noqa: PLC0415 - most clusters never need it
-
-        return bcrypt.checkpw(password.encode()[:_BCRYPT_PASSWORD_BYTES], password_hash.encode())
-    salt, _, digest = (password_hash or f"{'0' * 2 * _SALT_BYTES}$").partition("$")
-    actual = _digest(password, bytes.fromhex(salt))
-    return hmac.compare_digest(actual.hex(), digest) and bool(password_hash)
-
-
-def is_same_password(password: str, password_hash: str) -> bool:
-    """Like ``verify_password``, but False if the hash may cover only a part of the password."""
-    if is_bcrypt_hash(password_hash) and len(password.encode()) >= _BCRYPT_PASSWORD_BYTES:
-        return False
-    return verify_password(password, password_hash)
-
-
-def is_bcrypt_hash(password_hash: str) -> bool:
-    """Return whether this is a bcrypt hash that can be verified in reasonable time."""
-    match = _BCRYPT_HASH.fullmatch(password_hash)
-    return match is not None and 4 <= int(match[1]) <= MAX_BCRYPT_COST
-
-
-def _digest(password: str, salt: bytes) -> bytes:
-    return hashlib.scrypt(password.encode(), salt=salt, n=_COST, r=_BLOCKS, p=_PARALLEL, dklen=32)
-
-
-def login_token(name: str, password_hash: str, key: bytes) -> bytes:
-    """Return a user's login token. Changing the password invalidates it."""
-    digest = hmac.digest(key, f"{name}\0{password_hash}".encode(), "sha256").hex()
-    return LOGIN_PREFIX + f"{escape_name(name)}:{digest}".encode()
-
-
-def is_login_token(token: bytes, name: str, password_hash: str, keys: Iterable[bytes]) -> bool:
-    """Return whether this is the user's login token under one of these keys."""
-    return bool(password_hash) and any(
-        hmac.compare_digest(token, login_token(name, password_hash, key)) for key in keys
-    )

@@ -64,7 +64,7 @@ Corruption checks
 =================
 
 A crash or a power cut may leave unsynced writes truncated or with zero-filled holes. Opening
-discards them (:mod:`~anchor.storage.inspection`). Any other damage raises ``CorruptionError`` in
+discards them (:mod:`~anchor.storage.torn_tails`). Any other damage raises ``CorruptionError`` in
 the start, read or scrub that finds it:
 
 - RocksDB verifies the checksum of each log record at start-up, and of each table block and blob on

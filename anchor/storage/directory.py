@@ -14,14 +14,7 @@ from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
 from anchor.storage import formats, inspection, rocks
-from anchor.storage.directory_lock import (
-    FILE_SYSTEM_ENTRIES,
-    HOLDER_FILE,
-    DirectoryLock,
-    make_private,
-    permission_denied_message,
-    warn_root,
-)
+from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.disk_space import BALLAST_FILE, DiskSpace
 from anchor.storage.errors import (
     CorruptionError,
@@ -32,16 +25,24 @@ from anchor.storage.errors import (
     translate_os,
 )
 from anchor.storage.hard_links import TableLinker
-from anchor.storage.inspection import Scrub, discard_torn_tails
+from anchor.storage.inspection import Scrub
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCounts
 from anchor.storage.log.rocks_log import RocksLog
 from anchor.storage.log.stable import Identity
 from anchor.storage.log.sync_mark import SyncMark
+from anchor.storage.network_volume import HOLDER_FILE
+from anchor.storage.ownership import (
+    FILE_SYSTEM_ENTRIES,
+    make_private,
+    permission_denied_message,
+    warn_root,
+)
 from anchor.storage.rocks import SLICE_SPACE_FACTOR, sizes_on
 from anchor.storage.rocksdb_files import BLOB_SUFFIX
 from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.state.database import RocksState
+from anchor.storage.torn_tails import discard_torn_tails
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_ancestors, sync_directory
 
@@ -54,7 +55,7 @@ MARK_FILE = "synced"
 RAFT_DATABASE = "raft.db"
 STATE = "state"
 SNAPSHOTS = "snapshots"
-WITNESS_FILE = "witness-seen"  # see anchor.node.witness.service
+WITNESS_FILE = "witness-seen"  # see anchor.node.witness.memory
 BACKUP_LOCATION_FILE = "backup-location"  # see anchor.backup.scheduled.location_memory
 RESTORE_CHECK_DIRECTORY = "restore-check"  # see anchor.backup.continuous.restore_check
 

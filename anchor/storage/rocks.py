@@ -3,7 +3,7 @@
 The binding holds the GIL in ``write``, ``get`` and ``create_checkpoint``, and releases it in
 ``flush_wal``, ``flush``, ``compact_range`` and ``close``. A write is therefore never synchronous.
 It goes to the page cache (a few µs, non-blocking), and is made durable by ``flush_wal`` in a native
-thread or by the kernel (:mod:`anchor.storage.log.raft_database`). Checkpoints bypass the binding
+thread or by the kernel (:mod:`anchor.storage.log.kernel_sync`). Checkpoints bypass the binding
 (:mod:`anchor.storage.state.database`).
 
 For the same reason RocksDB must never stall a write until a flush or compaction has finished: that
@@ -231,7 +231,7 @@ def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> R
         # Compressing costs less than the kernel's work on the bytes that it saves.
         family.set_compression_type(DBCompressionType.lz4())
         # Small, because every compaction rewrites the log's newest table: the write count
-        # (anchor.storage.log.raft_database) sorts after all entries.
+        # (anchor.storage.log.sync_receipts) sorts after all entries.
         family.set_target_file_size_base(8 * _MEBIBYTE)
     families[LOG_FAMILY].set_level_zero_file_num_compaction_trigger(sizes.log_level_zero_tables)
     options = _database_options()

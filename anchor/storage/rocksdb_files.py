@@ -419,7 +419,7 @@ class CurrentLog:
 # older write-ahead log may also end early while a newer one has data.
 #
 # This module only recognizes those shapes. A flipped bit has none of them and remains corruption.
-# :mod:`anchor.storage.inspection` decides whether the affected bytes had been synced.
+# :mod:`anchor.storage.torn_tails` decides whether the affected bytes had been synced.
 
 SECTOR_BYTES = 512
 

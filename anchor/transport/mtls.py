@@ -3,7 +3,7 @@
 Each side presents a certificate that lists node IDs, and these are verified instead of the host
 name. The dialing side rejects a certificate without the expected ID, and :class:`PeerAuthenticator`
 rejects messages whose sender the certificate does not cover. User certificates contain no node ID.
-An ordinary certificate that :mod:`anchor.security.credentials` accepts covers every ID.
+An ordinary certificate that :mod:`anchor.security.identities` accepts covers every ID.
 
 While TLS is being enabled or disabled, a cluster has nodes of both kinds. A permissive node accepts
 plaintext connections, and redials in plaintext if a peer does not support TLS.
@@ -22,7 +22,7 @@ import gevent
 
 from anchor.http2.frames import PREFACE
 from anchor.http2.grpc_framing import TIMED_OUT, CallFailed, Status
-from anchor.security.credentials import NotANode
+from anchor.security.identities import NotANode
 from anchor.security.names import covers_node
 from anchor.security.tls import (
     HANDSHAKE_PREFIX,

@@ -37,7 +37,7 @@ from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.outgoing.peer import Peer
 from anchor.transport.outgoing.snapshot_sender import SnapshotSender
 from anchor.transport.peer_auth import PeerAuthenticator
-from anchor.transport.rpc.client import await_first_lookup
+from anchor.transport.rpc.dialing import await_first_lookup
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -10,7 +10,8 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.kv.collection import ENTRY_LINES, NDJSON
+from anchor.api.kv.bulk_import import ENTRY_LINES
+from anchor.api.kv.collection import NDJSON
 from anchor.api.limits import Limits
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.fsm import MAX_SCANNED_KEYS, encode_put

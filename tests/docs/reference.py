@@ -7,7 +7,7 @@ from itertools import groupby
 
 import anchor.client
 import anchor.testing
-from anchor.api.admin.metrics import ETCD_METRICS
+from anchor.api.admin.etcd_metrics import ETCD_METRICS
 from anchor.api.openapi.document import _AREAS
 from anchor.api.openapi.errors import ERRORS
 from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS

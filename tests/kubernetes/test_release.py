@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from cryptography import x509
 
-from anchor.security.pki_directory import CertificateAuthority
+from anchor.security.certificates import CertificateAuthority
 from tests.kubernetes.api_server import ApiServer
 from tests.kubernetes.releasing import Step, release_all
 from tests.kubernetes.rendering import ROOT, render

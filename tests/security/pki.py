@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from anchor.security import pki_directory
+from anchor.security.certificates import CertificateAuthority
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES, USER_FILES
-from anchor.security.pki_directory import CertificateAuthority
 from anchor.settings import CredentialFiles
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from anchor.security.pki_directory import CertificateAuthority
+from anchor.security.certificates import CertificateAuthority
 from anchor.security.validation import preload_chain
 from tests.security.pki import intermediate_ca
 from tests.tiers import UNSUPPORTED

@@ -7,7 +7,7 @@ import ssl
 
 import pytest
 
-from anchor.security.credentials import prefers_x25519
+from anchor.security.client_hello import prefers_x25519
 from tests.security.support import hello_of
 
 

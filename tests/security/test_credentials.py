@@ -16,9 +16,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from anchor.security import pki_directory
+from anchor.security.certificates import CertificateAuthority, KeyPair
 from anchor.security.credentials import Credentials, load
 from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
-from anchor.security.pki_directory import CertificateAuthority, KeyPair
 from anchor.security.validation import BadCredentials, validate
 from anchor.settings import CredentialFiles
 from tests.security.ordinary import Issued

@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.node.events import Events
 from anchor.security import pki_directory
+from anchor.security.certificates import CertificateAuthority
 from anchor.security.credentials import BadCredentials, Credentials
 from anchor.security.names import CA_FILE, CA_KEY_FILE
-from anchor.security.pki_directory import CertificateAuthority
 from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:

@@ -9,7 +9,8 @@ import pytest
 
 from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.node.events import Events
-from anchor.security.credentials import Credentials, Identities, load
+from anchor.security.credentials import Credentials, load
+from anchor.security.identities import Identities
 from anchor.security.names import is_valid_name
 from anchor.security.x509 import allows_server_authentication
 from anchor.settings import CredentialFiles, IdentityRules, TlsFiles

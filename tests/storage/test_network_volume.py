@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import DataDirectory, directory_lock
-from anchor.storage.directory_lock import (
+from anchor.storage.errors import LockedError
+from anchor.storage.network_volume import (
     HOLDER_FILE,
     VolumeHeartbeat,
     file_systems_of,
     is_on_network,
 )
-from anchor.storage.errors import LockedError
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,15 +29,17 @@ def volume(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulate a shared volume without working locks, with short intervals."""
     monkeypatch.setattr(fcntl, "flock", lambda *_: None)
     monkeypatch.setattr(directory_lock, "is_on_network", lambda _: True)
-    monkeypatch.setattr(directory_lock, "HEARTBEAT_SECONDS", 0.02)
-    monkeypatch.setattr(directory_lock, "POLL_SECONDS", 0.05)
-    monkeypatch.setattr(directory_lock, "WATCH_SECONDS", 0.5)
+    monkeypatch.setattr("anchor.storage.network_volume.HEARTBEAT_SECONDS", 0.02)
+    monkeypatch.setattr("anchor.storage.network_volume.POLL_SECONDS", 0.05)
+    monkeypatch.setattr("anchor.storage.network_volume.WATCH_SECONDS", 0.5)
 
 
 def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(directory_lock, "WATCH_SECONDS", 60)  # The first heartbeat ends the wait.
+    monkeypatch.setattr(
+        "anchor.storage.network_volume.WATCH_SECONDS", 60
+    )  # The first heartbeat ends the wait.
     with closing(DataDirectory.open(tmp_path, "n1")) as first:
         with pytest.raises(LockedError, match=r"is in use by a node on .* a volume of its own"):
             DataDirectory.open(tmp_path, "n1")

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.backup.restore import check_empty
-from anchor.storage.directory_lock import permission_denied_message
 from anchor.storage.errors import ForeignDirectoryError
+from anchor.storage.ownership import permission_denied_message
 from tests.storage.as_user import as_root, run_as
 from tests.storage.builders import opened
 

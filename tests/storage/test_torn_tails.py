@@ -18,8 +18,9 @@ from anchor.backup.restore import check_empty
 from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory
 from anchor.storage.errors import ForeignDirectoryError
-from anchor.storage.log.raft_database import RaftDatabase, WriteCounts, encode_receipt
+from anchor.storage.log.raft_database import RaftDatabase, WriteCounts
 from anchor.storage.log.sync_mark import SyncMark
+from anchor.storage.log.sync_receipts import encode_receipt
 from anchor.storage.rocksdb_files import (
     BLOCK_BYTES,
     HEADER,

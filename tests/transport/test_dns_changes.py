@@ -15,7 +15,7 @@ from gevent.event import Event
 from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import LocalMember, Transport
-from anchor.transport.rpc import client
+from anchor.transport.rpc import dialing
 from tests.ports import free_ports
 from tests.transport.harness import CLUSTER, OPTIONS, FakeNode, append
 
@@ -77,7 +77,7 @@ class DnsCluster:
 def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[DnsCluster]:
     """Yield three connected members."""
     town = DnsCluster()
-    monkeypatch.setattr(client, "getaddrinfo", town.resolve)
+    monkeypatch.setattr(dialing, "getaddrinfo", town.resolve)
     for number, member_id in enumerate(IDS, 1):
         town.start(member_id, f"127.0.1.{number}")
         town.hosts[f"{member_id}.example"] = f"127.0.1.{number}"
@@ -119,7 +119,7 @@ def test_member_is_reached_while_dns_hangs(
         responses.wait()
         return town.resolve(host, port)
 
-    monkeypatch.setattr(client, "getaddrinfo", resolve)
+    monkeypatch.setattr(dialing, "getaddrinfo", resolve)
     town.nodes["a"].transport.forward("b").read_index(1)
     town.nodes["b"].wait_until(lambda: town.nodes["b"].forwarded)
     responses.set()
@@ -132,7 +132,7 @@ def test_members_connect_and_move_although_every_lookup_is_slow(
         gevent.sleep(2)
         return town.resolve(host, port)
 
-    monkeypatch.setattr(client, "getaddrinfo", resolve)
+    monkeypatch.setattr(dialing, "getaddrinfo", resolve)
     town.stop(*IDS)
     for number, member_id in enumerate(IDS, 7):
         town.hosts[f"{member_id}.example"] = f"127.0.1.{number}"

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from anchor.backup.scheduled.retention import list_backups
+from anchor.backup.scheduled.listing import list_backups
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.backups.support import await_archived
 from tests.etcd.servers import Stubs

@@ -8,9 +8,8 @@ import pytest
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.cli.commands.cluster import witness as witness_command
 from anchor.node.events import Events
-from anchor.node.witness import service
+from anchor.node.witness.memory import Seen, WitnessMemory
 from anchor.node.witness.reporter import WitnessReporter
-from anchor.node.witness.service import Seen, WitnessMemory
 from anchor.node.witness.stores.interface import UnsafeStorageError
 from anchor.node.witness.vetting import Vetting
 from anchor.node.witness_status import holders_of, lost_survivor_advice
@@ -77,7 +76,7 @@ def test_redundancy_returns_while_the_witness_is_down(state, leader_id, sole_hol
 def test_seen_record_is_stored_once_the_directory_is_writable(
     tmp_path, monkeypatch, is_rolled_back
 ):
-    monkeypatch.setattr(service, "RETRY_SECONDS", 0.001)
+    monkeypatch.setattr("anchor.node.witness.memory.RETRY_SECONDS", 0.001)
     events, directory, seen = Events(), tmp_path / "data", Seen(RECORD, is_rolled_back)
     stored = WitnessMemory(directory, events)
     writer = gevent.spawn(stored.run)

@@ -6,9 +6,9 @@ from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_field
-from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import Problem, bad_request, json_response, send
 from anchor.api.http.target import parse_query
+from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
 from anchor.node.reads.usage import UsageQuery
 from anchor.security.permissions import prefix_range

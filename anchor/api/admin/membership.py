@@ -9,8 +9,8 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.api.http.body import check_object, parse_json, parse_object
-from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import bad_request, json_response, ok, send
+from anchor.api.http.wsgi import read_json_body
 from anchor.node.inspection import missing_members
 from anchor.replica.errors import WrongCluster
 from anchor.transport import TargetMember

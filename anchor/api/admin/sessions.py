@@ -10,9 +10,9 @@ import re
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.http.target import parse_query
+from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.listing import parse_limit
 from anchor.fsm import Expiry

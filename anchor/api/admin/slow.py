@@ -6,9 +6,9 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_field
-from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import json_response, send
 from anchor.api.http.target import parse_query
+from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.listing import parse_limit
 from anchor.api.store import caller_permissions
 from anchor.event_loop.yielding import Yielder

@@ -6,18 +6,16 @@ import heapq
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.key_json import bytes_field
-from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.http.target import parse_query
+from anchor.api.http.wsgi import raw_query
 from anchor.api.store import caller_permissions
 from anchor.node.inspection import missing_members
-from anchor.node.monitoring.load_report import (
+from anchor.node.monitoring.load_report import TOPIC, Load, Selection
+from anchor.node.recorders.load_window import (
     SHOWN_KEY_BYTES,
     SLOT_SECONDS,
-    TOPIC,
     WINDOW_SECONDS,
-    Load,
-    Selection,
     bytes_of,
     prefixes_of,
     requests_of,
@@ -30,8 +28,9 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.store import ApiStore
-    from anchor.node.monitoring.load_report import Counts, LaggingWatcher, Table
+    from anchor.node.monitoring.load_report import LaggingWatcher
     from anchor.node.recorders.load_meter import Client
+    from anchor.node.recorders.load_window import Counts, Table
 
 DEFAULT_LIMIT, MAX_LIMIT = 10, 100
 # One sample of a rare key has the weight of many requests, so such estimates are not listed.

@@ -9,24 +9,26 @@ from __future__ import annotations
 import re
 import time
 from functools import reduce
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import current_actor
-from anchor.api.auth.user_admin import describe_permissions
-from anchor.api.http.body import check_object, parse_object
-from anchor.api.http.key_json import bytes_field
-from anchor.api.http.request_headers import read_json_body
+from anchor.api.auth.permissions_json import (
+    GRANT_FIELDS,
+    describe_permissions,
+    parse_grants,
+    with_grants,
+    without_grants,
+)
+from anchor.api.http.body import parse_object
 from anchor.api.http.responses import Problem, bad_request, json_response, not_found, ok, send
 from anchor.api.http.target import parse_duration
-from anchor.api.kv.ndjson import text_to_bytes
+from anchor.api.http.wsgi import read_json_body
 from anchor.replica.errors import UpgradeInProgress
 from anchor.security.access_policy import current_caller
 from anchor.security.names import NAME_RULE, is_valid_name
 from anchor.security.permissions import (
     NO_PERMISSIONS,
     Permissions,
-    prefix_range,
-    single_key_range,
 )
 from anchor.security.token_review import NOTICE_SECONDS, describe_token
 from anchor.security.tokens import MAX_LABEL_LENGTH, MAX_TTL_DAYS
@@ -50,7 +52,6 @@ if TYPE_CHECKING:
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.auth.user_admin import UserAdmin
     from anchor.api.limits import Limits
-    from anchor.fsm import KeyRange
     from anchor.security.users import Accounts
 
 _ID = re.compile(rf"[0-9a-f]{{{TOKEN_ID_DIGITS},64}}")
@@ -228,89 +229,6 @@ def _describe_user(accounts: Accounts, name: str) -> dict[str, object]:
     tokens = [describe_token(digest, token) for digest, token in by_age]
     grants = describe_permissions(user.grants)
     return {"name": name, **grants, "roles": [*user.roles], "tokens": tokens}
-
-
-# --------------------------------------------------------------------- permissions parser
-# Parses the permissions in grant and revoke requests.
-#
-# The format is ``{"read": [{"prefix": "app/"}], "write": [{"key": "app/x"}], "state": true,
-# "compact": true, "admin": false}``, and every field is optional. A prefix or key is text unless
-# ``"encoding"`` is ``base64``. :mod:`anchor.api.auth.user_admin` writes the same format.
-
-GRANT_FIELDS: Mapping[str, type] = {
-    "read": list,
-    "write": list,
-    "state": bool,
-    "compact": bool,
-    "admin": bool,
-}
-MAX_GRANTS = 1000
-_RANGE_FIELDS = {"prefix": str, "key": str, "encoding": str}
-
-
-def parse_grants(parsed: object, label: str) -> Permissions:
-    """Parse permissions from a JSON object; raises Problem."""
-    fields = check_object(parsed, GRANT_FIELDS, label)
-    reads, writes = (
-        tuple(map(_parse_key_range, cast("list[object]", fields.get(name, []))))
-        for name in ("read", "write")
-    )
-    if len(reads) + len(writes) > MAX_GRANTS:
-        raise bad_request(
-            f"a user has at most {MAX_GRANTS} grants; grant a prefix to cover many keys"
-        )
-    return Permissions(
-        reads,
-        writes,
-        sees_state=fields.get("state") is True,
-        administers=fields.get("admin") is True,
-        compacts=fields.get("compact") is True,
-    )
-
-
-def with_grants(permissions: Permissions, added: Permissions) -> Permissions:
-    """Return ``permissions`` with the added grants."""
-    return Permissions(
-        tuple(dict.fromkeys((*permissions.reads, *added.reads))),
-        tuple(dict.fromkeys((*permissions.writes, *added.writes))),
-        permissions.sees_state or added.sees_state,
-        permissions.administers or added.administers,
-        permissions.compacts or added.compacts,
-    )
-
-
-def without_grants(permissions: Permissions, removed: Permissions) -> Permissions:
-    """Remove grants; raises Problem unless each one matches an existing grant exactly."""
-    for name, granted, revoked in (
-        ("read", permissions.reads, removed.reads),
-        ("write", permissions.writes, removed.writes),
-    ):
-        for key_range in revoked:
-            if key_range not in granted:
-                prefix = bytes_field("prefix", "encoding", key_range[0])["prefix"]
-                raise bad_request(
-                    f'there is no such grant to {name} "{prefix}"; revoke it as it was granted'
-                )
-    return Permissions(
-        tuple(key_range for key_range in permissions.reads if key_range not in removed.reads),
-        tuple(key_range for key_range in permissions.writes if key_range not in removed.writes),
-        permissions.sees_state and not removed.sees_state,
-        permissions.administers and not removed.administers,
-        permissions.compacts and not removed.compacts,
-    )
-
-
-def _parse_key_range(parsed: object) -> KeyRange:
-    fields = check_object(parsed, _RANGE_FIELDS, "a grant")
-    if ("prefix" in fields) is ("key" in fields):
-        raise bad_request('a grant has either a "prefix" or a "key"')
-    name = "prefix" if "prefix" in fields else "key"
-    content = text_to_bytes(str(fields[name]), cast("str | None", fields.get("encoding")))
-    if name == "prefix":
-        return prefix_range(content)
-    if not content:
-        raise bad_request('the "key" of a grant is empty')
-    return single_key_range(content)
 
 
 # --------------------------------------------------------------------- whoami

@@ -39,7 +39,8 @@ from anchor.fsm import (
 from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.commands import decode_renewal, encode_renewal
 from anchor.fsm.encoding.updates import plain_update_key
-from anchor.node.requests.request import Read, Txn, Write, WriteAll, author_tag, execute
+from anchor.node.requests.authors import author_tag
+from anchor.node.requests.request import Read, Txn, Write, WriteAll, execute
 from anchor.replica.errors import PermissionsChanged
 from anchor.security.access_policy import Requirement, current_caller
 from anchor.security.permissions import ALL_KEYS, single_key_range

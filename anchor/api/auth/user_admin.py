@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from anchor.api.auth.audit import current_actor
-from anchor.api.http.key_json import bytes_field
+from anchor.api.auth.permissions_json import describe_permissions
 from anchor.api.http.revision_header import require_revisions
 from anchor.conventions.protocols import (
     ANY_NAME_PROTOCOL,
@@ -33,7 +33,6 @@ from anchor.replica.errors import (
 )
 from anchor.security.access_policy import Requirement, current_caller, meets_requirement
 from anchor.security.names import escape_name
-from anchor.security.permissions import is_single_key
 from anchor.security.tokens import PLAINTEXT_PREFIX
 from anchor.security.users import AUTH_ENABLED, ROLE, USER, User, hash_token, token_id
 
@@ -41,10 +40,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.auth.audit import Actor, AuditLog
-    from anchor.fsm import KeyRange
     from anchor.node.store import Store
     from anchor.security.access_policy import AccessPolicy
-    from anchor.security.permissions import Permissions
     from anchor.security.users import Accounts
 
 
@@ -242,22 +239,3 @@ def member_ids(store: Store) -> frozenset[str]:
     members = store.admin.membership.members()["members"]
     assert isinstance(members, list)  # noqa: S101 - narrows the type
     return frozenset(str(member["id"]) for member in members)
-
-
-# --------------------------------------------------------------------- permissions json
-# Renders permissions as JSON for responses and the audit log.
-
-
-def describe_permissions(permissions: Permissions) -> dict[str, object]:
-    """Return permissions in the format that :mod:`anchor.api.admin.users` reads."""
-    return {
-        "read": [_describe_range(key_range) for key_range in permissions.reads],
-        "write": [_describe_range(key_range) for key_range in permissions.writes],
-        "state": permissions.sees_state,
-        "compact": permissions.compacts,
-        "admin": permissions.administers,
-    }
-
-
-def _describe_range(key_range: KeyRange) -> dict[str, str]:
-    return bytes_field("key" if is_single_key(key_range) else "prefix", "encoding", key_range[0])

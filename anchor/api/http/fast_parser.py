@@ -16,13 +16,13 @@ from typing import TypeAlias
 
 from anchor.api.http.key_json import wants_json
 from anchor.api.http.request_headers import (
-    CONDITION_HEADER_NAMES,
     ConditionHeaders,
     HeaderValues,
     WriteConditions,
     make_named_tuple,
 )
 from anchor.api.http.target import HOST, path_form
+from anchor.api.http.wsgi import CONDITION_HEADER_NAMES
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 

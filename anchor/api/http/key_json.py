@@ -1,12 +1,16 @@
-"""The JSON representation of a key, for clients that request it (RFC 9110 §12.5.1)."""
+"""Bytes as JSON text, and a key as JSON for clients that request it (RFC 9110 §12.5.1)."""
 
 from __future__ import annotations
 
 import base64
 import json
 import re
+from binascii import Error as NotBase64
+from binascii import a2b_base64
 from types import MappingProxyType
 from typing import TYPE_CHECKING
+
+from anchor.api.http.responses import bad_request
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -84,3 +88,23 @@ def bytes_to_text(content: bytes) -> tuple[str, str]:
         return content.decode("utf-8"), "utf-8"
     except UnicodeDecodeError:
         return base64.b64encode(content).decode("ascii"), "base64"
+
+
+def encode_utf8(text: str) -> bytes:
+    """Encode text from a request; raises Problem if it is not valid Unicode."""
+    try:
+        return text.encode()
+    except UnicodeEncodeError:  # "\ud800" is valid JSON but an unpaired surrogate
+        raise bad_request("the text cannot be encoded as UTF-8; use base64") from None
+
+
+def text_to_bytes(text: str, encoding: str | None) -> bytes:
+    """Convert text in an encoding, UTF-8 by default, to bytes; raises Problem."""
+    if encoding in {None, "utf-8"}:
+        return encode_utf8(text)
+    if encoding != "base64":
+        raise bad_request("an encoding is utf-8 or base64")
+    try:
+        return a2b_base64(text, strict_mode=True)
+    except (NotBase64, ValueError):
+        raise bad_request("the text is not valid base64") from None

@@ -27,8 +27,8 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING
 
-from anchor.api.http.request_headers import CONDITION_HEADER_NAMES
 from anchor.api.http.responses import Problem, Response, send
+from anchor.api.http.wsgi import CONDITION_HEADER_NAMES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping

@@ -7,20 +7,16 @@ import json
 import struct
 from typing import TYPE_CHECKING
 
-from anchor.api.http.body import parse_object
-from anchor.api.http.request_headers import raw_query, read_json_body, reject_query
-from anchor.api.http.responses import Problem, Response, bad_request, json_response, send
+from anchor.api.http.responses import Problem, Response, bad_request, send
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.http.target import parse_choice, parse_query
+from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.history_json import change_fields, difference_fields
 from anchor.api.kv.listing import parse_limit
 from anchor.api.kv.points import Points
 from anchor.event_loop.yielding import Yielder
-from anchor.fsm import Compact, encode_command
-from anchor.node.inspection import missing_members
 from anchor.node.reads.history import Cursor, HistoryRequest, time_text
-from anchor.replica.errors import FutureRevision
 from anchor.security.permissions import prefix_range, single_key_range
 
 if TYPE_CHECKING:
@@ -165,58 +161,3 @@ def decode_cursor(kind: bytes, text: bytes) -> Cursor:
     if found_kind != kind or start > end or not is_within:
         raise problem
     return Cursor(start, end, (revision, content[_HEAD.size :]))
-
-
-# --------------------------------------------------------------------- compaction
-# ``POST /compact``: discards the MVCC history before a revision. ``POST /erase`` also removes its
-# values from the members' disks (:mod:`anchor.node.erasure`).
-
-
-def compact(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
-    """Compact on all members; raises Problem or NodeError."""
-    reject_query(req)
-    fields = parse_object(read_json_body(req, limits.max_json_bytes), {"revision": float})
-    revision = _existing_revision(store, fields, limits.request_timeout)
-    store.write(encode_command(Compact(revision)), None, limits.request_timeout)
-    send(json_response({"oldest_revision": store.state.compacted}), resp)
-
-
-def erase(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
-    """Start or follow an erasure, and return each member's progress; raises like ``compact``."""
-    reject_query(req)
-    content = read_json_body(req, limits.max_json_bytes)
-    fields = parse_object(content, {"revision": float, "index": float})
-    if "index" not in fields:
-        revision = _existing_revision(store, fields, limits.request_timeout)
-        erasure = store.admin.erase(revision=revision)
-    elif "revision" in fields:
-        raise bad_request('send "revision" to start an erasure or "index" to follow one, not both')
-    else:
-        erasure = store.admin.erase(log_index=_positive_integer(fields, "index"))
-    waits = {e.member_id: e.document["waiting_for"] for e in erasure.reports if e.document}
-    document = {
-        "index": erasure.log_index,
-        "oldest_revision": store.state.compacted,
-        "erased": [member_id for member_id, what in waits.items() if not what],
-        "pending": [{"id": each, "waiting_for": what} for each, what in waits.items() if what],
-        "missing": missing_members(erasure.reports),
-    }
-    send(json_response(document), resp)
-
-
-def _positive_integer(fields: Mapping[str, object], name: str) -> int:
-    number = fields.get(name)
-    if not isinstance(number, int) or number < 1:
-        raise bad_request(f'the field "{name}" is not a positive integer')
-    return number
-
-
-def _existing_revision(store: Store, fields: Mapping[str, object], timeout: float) -> int:
-    revision = _positive_integer(fields, "revision")
-    require_revisions(store, timeout)
-    if revision > store.state.revision:
-        # This node may be behind. An empty compaction makes it catch up.
-        store.write(encode_command(Compact()), None, timeout)
-    if revision > store.state.revision:
-        raise FutureRevision(f"the newest revision is {store.state.revision}")
-    return revision

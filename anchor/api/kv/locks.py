@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from gevent import get_hub
 
 from anchor.api.http.key_json import bytes_to_text
-from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import Response, bad_request, json_response, send
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import key_length_error, parse_choice, parse_duration, parse_query
+from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.listing import page_response, parse_limit
 from anchor.api.kv.ttl import describe_current_expiry

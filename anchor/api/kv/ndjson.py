@@ -17,13 +17,12 @@ from __future__ import annotations
 
 import codecs
 import json
-from binascii import Error as NotBase64
-from binascii import a2b_base64, b2a_base64
+from binascii import b2a_base64
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 from anchor.api.http.body import MAX_JSON_DEPTH, MAX_JSON_VALUES
-from anchor.api.http.key_json import bytes_field
+from anchor.api.http.key_json import bytes_field, encode_utf8, text_to_bytes
 from anchor.api.http.responses import Problem, bad_request
 from anchor.api.http.target import key_length_error
 from anchor.api.kv.format_hints import ImportHint, hint_for_fields, hint_for_text
@@ -112,7 +111,7 @@ class NdjsonReader:
         if len(pairs) == 2:  # the common case
             (first, key), (second, value) = pairs
             if first == "key" and second == "value" and type(key) is type(value) is str:
-                return self._put(_encode_utf8(key), _encode_utf8(value))
+                return self._put(encode_utf8(key), encode_utf8(value))
         fields = dict(pairs)
         if len(fields) != len(pairs) or not all(type(value) is str for value in fields.values()):
             raise _invalid_fields(fields)
@@ -184,25 +183,6 @@ def _invalid_line(reason: str, hint: str) -> Problem:
     if isinstance(hint, ImportHint):
         problem.other_format = f"{reason}; {hint.finding}"
     return problem
-
-
-def _encode_utf8(text: str) -> bytes:
-    try:
-        return text.encode()
-    except UnicodeEncodeError:  # "\ud800" is valid JSON but an unpaired surrogate
-        raise bad_request("the text cannot be encoded as UTF-8; use base64") from None
-
-
-def text_to_bytes(text: str, encoding: str | None) -> bytes:
-    """Convert text in an encoding, UTF-8 by default, to bytes; raises Problem."""
-    if encoding in {None, "utf-8"}:
-        return _encode_utf8(text)
-    if encoding != "base64":
-        raise bad_request("an encoding is utf-8 or base64")
-    try:
-        return a2b_base64(text, strict_mode=True)
-    except (NotBase64, ValueError):
-        raise bad_request("the text is not valid base64") from None
 
 
 def write_lines(entries: Iterable[tuple[bytes, bytes]]) -> bytes:

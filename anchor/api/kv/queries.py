@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from gevent.event import Event
 
-from anchor.api.http.request_headers import RERUN, read_request_body, request_headers
 from anchor.api.http.responses import Problem, bad_request, not_found, send
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import parse_duration, parse_key, parse_query, parse_revision
+from anchor.api.http.wsgi import RERUN, read_request_body, request_headers
 from anchor.api.kv.points import Points
 from anchor.api.kv.preconditions import parse_read_conditions
 from anchor.api.kv.single_key import parse_consistency, value_too_large

@@ -12,9 +12,9 @@ import re
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.api.http.request_headers import raw_query
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import parse_query
+from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
 from anchor.conventions import instances
 from anchor.fsm.encoding.records import value_of

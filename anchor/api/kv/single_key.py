@@ -32,7 +32,8 @@ from anchor.conventions.text import counted
 from anchor.event_loop.request_trace import current_message, current_requester
 from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.requests.request import Read, Write, author_tag, current_author, wait_for
+from anchor.node.requests.authors import author_tag, current_author
+from anchor.node.requests.request import Read, Write, wait_for
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, Unauthenticated
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.api.http.body import parse_object
-from anchor.api.http.request_headers import read_json_body
 from anchor.api.http.responses import Problem, bad_request, json_response, send
+from anchor.api.http.wsgi import read_json_body
 from anchor.event_loop.yielding import FairLock
 from anchor.node.sync import in_thread
 from anchor.syntax.checker import review_edit

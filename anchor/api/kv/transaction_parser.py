@@ -19,9 +19,9 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, cast
 
+from anchor.api.http.key_json import text_to_bytes
 from anchor.api.http.responses import Problem, bad_request
 from anchor.api.http.target import key_length_error
-from anchor.api.kv.ndjson import text_to_bytes
 from anchor.api.kv.single_key import value_too_large
 from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
 from anchor.api.kv.ttl import parse_expiry_fields

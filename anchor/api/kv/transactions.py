@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import bytes_field, bytes_to_text
-from anchor.api.http.request_headers import read_request_body, reject_query, request_headers
 from anchor.api.http.responses import (
     Problem,
     Response,
@@ -18,6 +17,7 @@ from anchor.api.http.responses import (
     send,
 )
 from anchor.api.http.revision_header import require_revisions, revision_header
+from anchor.api.http.wsgi import read_request_body, reject_query, request_headers
 from anchor.api.kv.preconditions import REPLAYED_HEADER, parse_write_conditions, result_to_problem
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.ttl import attach_error

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gevent import get_hub
 
-from anchor.api.http.request_headers import raw_query
 from anchor.api.http.responses import bad_request
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import parse_query, parse_revision
+from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.net.streaming import StreamHandoff
 from anchor.fsm import KEY_PREFIX

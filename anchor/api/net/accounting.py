@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.fast_parser import KEEP_ALIVE_ROUTE
-from anchor.api.http.request_headers import BODY_BYTES
 from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, path_form
+from anchor.api.http.wsgi import BODY_BYTES
 from anchor.api.net.connection import DISCONNECTED
 from anchor.api.net.streaming import StreamHandoff
 from anchor.etcd.errors import Code

@@ -10,9 +10,9 @@ from gunicorn.http import errors as parser_errors
 from gunicorn.http.body import ChunkedReader
 
 from anchor.api.http.body import check_length
-from anchor.api.http.request_headers import CONNECTION, RERUN
 from anchor.api.http.responses import Problem, bad_idempotency_key, bad_request
 from anchor.api.http.target import KEY_PREFIX
+from anchor.api.http.wsgi import CONNECTION, RERUN
 from anchor.api.net.connection import NEVER, SMALL_BYTES
 from anchor.api.net.streaming import ChunkedBody
 from anchor.event_loop.yielding import yield_fairly, yield_to_loop

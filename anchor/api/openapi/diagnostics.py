@@ -24,7 +24,7 @@ from anchor.api.openapi.common import (
     text,
     timestamp,
 )
-from anchor.node.monitoring.load_report import SLOT_SECONDS, WINDOW_SECONDS
+from anchor.node.recorders.load_window import SLOT_SECONDS, WINDOW_SECONDS
 
 
 def _limit(description: str, default: int, maximum: int) -> Json:

@@ -18,7 +18,8 @@ from anchor.backup.continuous.timeline import FINGERPRINT_ENTRIES, Timeline, is_
 from anchor.backup.continuous.uploader import Uploader
 from anchor.backup.scheduled.launcher import BackupError
 from anchor.backup.segments import GapRecord
-from anchor.backup.timelines import MARKER_SECONDS, NO_HEAD, Head, number_of
+from anchor.backup.survey import NO_HEAD, Head
+from anchor.backup.timelines import MARKER_SECONDS, number_of
 from anchor.event_loop import aligned_timers
 from anchor.storage.log.rocks_log import max_log_bytes
 from anchor.system.child_process import WorkerError
@@ -29,7 +30,8 @@ if TYPE_CHECKING:
     from anchor.backup.continuous.timeline import Peers
     from anchor.backup.scheduled.host import Host
     from anchor.backup.scheduled.scheduler import BackupScheduler
-    from anchor.backup.timelines import Marker, Survey
+    from anchor.backup.survey import Survey
+    from anchor.backup.timelines import Marker
     from anchor.raft import Raft
     from anchor.transport import Transport
 

@@ -14,7 +14,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.backup.segments import pack_entries
-from anchor.backup.timelines import Head
+from anchor.backup.survey import Head
 from anchor.event_loop.yielding import yield_to_loop
 
 if TYPE_CHECKING:

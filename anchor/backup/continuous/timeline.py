@@ -16,15 +16,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.backup.segment_writer import time_of
 from anchor.backup.segments import parse_segment_name
-from anchor.backup.timelines import (
-    MARKER_SECONDS,
-    NO_HEAD,
-    Head,
-    Marker,
-    Survey,
-    number_of,
-    timeline_id,
-)
+from anchor.backup.survey import NO_HEAD, Head, Survey
+from anchor.backup.timelines import MARKER_SECONDS, Marker, number_of, timeline_id
 from anchor.event_loop.yielding import Yielder
 from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
 

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.backup.locations.backups import NewestBackups
 from anchor.backup.segments import SEGMENT_BYTES
-from anchor.backup.timelines import Head, Marker, Survey
+from anchor.backup.survey import Head, Survey
+from anchor.backup.timelines import Marker
 from anchor.system.child_process import Worker, WorkerError
 
 if TYPE_CHECKING:
@@ -38,7 +39,7 @@ class Uploader:
         return str(self._call("list_extents", ()))
 
     def survey(self, timeline: str, known_index: int, dropped_index: int) -> Survey:
-        """Return the result of :func:`anchor.backup.timelines.survey`."""
+        """Return the result of :func:`anchor.backup.survey.survey`."""
         found = Survey(*self._call("survey", (timeline, known_index, dropped_index)))
         names, modified_at, inode = found.newest_backups
         return found._replace(

@@ -12,16 +12,15 @@ from anchor.backup.locations.backups import list_full_backups, short_id
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.segment_writer import ArchiveWriter
 from anchor.backup.segments import GapRecord, unpack_entries
+from anchor.backup.survey import Survey, survey
 from anchor.backup.timelines import (
     Marker,
-    Survey,
     cluster_of,
     list_extents,
     list_timelines,
     marker_name,
     number_of,
     read_marker,
-    survey,
 )
 from anchor.system import child_server
 

@@ -16,7 +16,7 @@ import gevent
 from anchor.system.child_process import Worker, WorkerError
 
 if TYPE_CHECKING:
-    from anchor.backup.scheduled.retention import BackupListing
+    from anchor.backup.scheduled.listing import BackupListing
 
 # Another cluster may write at any time, but most likely soon after it has appeared.
 MIN_INTERVAL_SECONDS, MAX_INTERVAL_SECONDS = 10.0, 900.0

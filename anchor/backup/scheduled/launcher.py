@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from anchor.backup.locations import StoredObject
-from anchor.backup.scheduled.retention import BackupListing, build_listing
+from anchor.backup.scheduled.listing import BackupListing, build_listing
 from anchor.system.child_process import PRIORITY, Worker, WorkerError, WorkerTimeoutError
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.backup.scheduled.retention import BackupFile
+    from anchor.backup.scheduled.listing import BackupFile
     from anchor.backup.timelines import Marker
 
 WINDOW_SECONDS = 21_600.0

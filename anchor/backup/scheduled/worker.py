@@ -23,7 +23,7 @@ from anchor.backup.locations import LocationError, Problem, age, open_location
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation, sync_location
 from anchor.backup.scheduled import retention
-from anchor.backup.scheduled.retention import list_objects, marker_name, recipients_name
+from anchor.backup.scheduled.listing import list_objects, marker_name, recipients_name
 from anchor.backup.scheduled.task import (
     REPORT_SECONDS,
     CpuLimiter,

@@ -28,24 +28,26 @@ from anchor.node.requests.cancellation import has_client_gone
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import current_caller
 from anchor.security.names import NAME_RULE, is_valid_name
+from anchor.security.passwords import (
+    MAX_BCRYPT_COST,
+    hash_password,
+    is_bcrypt_hash,
+    is_same_password,
+    login_token,
+    verify_password,
+)
 from anchor.security.permissions import (
     Permissions,
 )
 from anchor.security.users import (
     IMPLIED_ROOT,
-    MAX_BCRYPT_COST,
     NO_PASSWORD,
     ROLE,
     USER,
     User,
     encode_role,
-    hash_password,
     hash_token,
-    is_bcrypt_hash,
-    is_same_password,
-    login_token,
     token_record_name,
-    verify_password,
 )
 
 if TYPE_CHECKING:

@@ -54,7 +54,8 @@ from anchor.fsm.encoding.fast_path import read_plain_put, varint, wrap_put
 from anchor.fsm.reads import MIN_SCAN_KEYS
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import CHUNK_BYTES
-from anchor.node.requests.request import Read, Txn, Write, author_tag
+from anchor.node.requests.authors import author_tag
+from anchor.node.requests.request import Read, Txn, Write
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
 

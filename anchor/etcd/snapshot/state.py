@@ -24,17 +24,16 @@ from anchor.fsm.bodies import body_key
 from anchor.fsm.encoding import records, session_records
 from anchor.fsm.encoding.session_records import NO_KEYS, AttachedKeys, Session
 from anchor.security.names import NAME_RULE, is_valid_name
+from anchor.security.passwords import MAX_BCRYPT_COST, is_bcrypt_hash
 from anchor.security.permissions import Permissions
 from anchor.security.users import (
     ADMINISTRATOR,
     IMPLIED_ROOT,
-    MAX_BCRYPT_COST,
     NO_PASSWORD,
     ROLE,
     USER,
     User,
     encode_role,
-    is_bcrypt_hash,
 )
 
 if TYPE_CHECKING:

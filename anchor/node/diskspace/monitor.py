@@ -36,9 +36,11 @@ from anchor.node.diskspace.quota_reserve import QuotaReserve, hard_limit_bytes
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
 from anchor.storage.disk_space import Inodes
+from anchor.storage.file_usage import measure_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
+    from pathlib import Path
 
     from anchor.node.events import Events
     from anchor.storage import DataDirectory
@@ -74,7 +76,7 @@ class DiskSpaceMonitor:
         self.dead_blob_bytes: Callable[[], int] = lambda: 0  # what a compaction would free
         self.is_compacting: Callable[[], bool] = lambda: False  # see ``StateCompactor``
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
-        self.directory_bytes: int | None = None  # set by ``manager.py``
+        self.directory_bytes: int | None = None  # set by ``DirectorySize``
         self.inodes = Inodes()
         self._lacks_inodes = False  # whether they, rather than bytes, determine the level
         self.level = FreeSpace.PLENTY
@@ -379,3 +381,39 @@ class DirectoryLoad:
     def replaced_bytes(self, key: bytes) -> int:
         """Return the size of the key's value if it is known to be large, otherwise 0."""
         return self._directory.state.large_records.size_of(key)
+
+
+# Keeps the size of the data directory current, without blocking the node or an idle machine.
+
+BUSY_SECONDS, IDLE_SECONDS = 2.0, 30.0
+_START_SECONDS = 0.5  # by then a new directory has its ballast
+_MAX_TIME_SHARE = 1 / 500  # lengthens the interval for a directory with many files
+
+
+class DirectorySize:
+    """Updates ``directory_bytes`` of a monitor, more often while entries are being applied."""
+
+    def __init__(self, path: Path, space: DiskSpaceMonitor) -> None:
+        self._path = path
+        self._space = space
+        self._measured_at = time.monotonic() - BUSY_SECONDS + _START_SECONDS
+        self._interval = BUSY_SECONDS
+        self._applied_index = -1
+
+    def is_due(self, applied_index: int) -> bool:
+        """Return whether to call ``measure`` now. Nothing is due again until that has finished."""
+        is_idle = applied_index == self._applied_index
+        interval = max(self._interval, IDLE_SECONDS if is_idle else BUSY_SECONDS)
+        if time.monotonic() < self._measured_at + interval:
+            return False
+        self._measured_at, self._applied_index = float("inf"), applied_index
+        return True
+
+    def measure(self) -> None:
+        """Measure in a native thread. Blocks the greenlet."""
+        self._space.directory_bytes, seconds = gevent.get_hub().threadpool.apply(self._measure)
+        self._measured_at, self._interval = time.monotonic(), seconds / _MAX_TIME_SHARE
+
+    def _measure(self) -> tuple[int, float]:
+        started = time.thread_time()
+        return sum(measure_files(self._path)), time.thread_time() - started

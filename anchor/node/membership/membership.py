@@ -11,8 +11,9 @@ import gevent
 
 from anchor.conventions.protocols import OLDEST_PROTOCOL
 from anchor.event_loop import aligned_timers
-from anchor.node.membership.add import AutoReplaceCheck, MemberAdder
+from anchor.node.membership.add import MemberAdder
 from anchor.node.membership.addresses import AddressAnnouncer, check_plans_enabled
+from anchor.node.membership.auto_replace import AutoReplaceCheck
 from anchor.node.membership.coordinator import ChangeCoordinator, call_leader
 from anchor.node.membership.corruption_check import CorruptionCheck
 from anchor.node.membership.dead_members import DeadMemberRemover

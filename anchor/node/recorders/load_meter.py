@@ -4,7 +4,7 @@ A protocol adapter calls ``meter.sample(size_bytes)`` once for each request that
 that returns a weight, it works out which keys the request touched and calls ``meter.record``. Most
 requests of a busy node pay only for that call.
 
-:mod:`anchor.node.monitoring.load_report` keeps the counts, and reports them.
+``load_window.py`` keeps the counts, and :mod:`anchor.node.monitoring.load_report` reports them.
 ``python -m tests.benchmarks.load_meter`` measures the cost.
 """
 

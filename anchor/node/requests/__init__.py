@@ -9,8 +9,8 @@ Every protocol adapter decodes a request into one of the types in ``request.py``
 ``submit`` never blocks and never raises. ``on_done`` is called exactly once, on the event loop
 (``completions.py``), with a result or an exception, and must not block. Code that runs on a
 greenlet uses the blocking wrappers beside those types, which submit and wait, and name a write's
-author. ``group_commit.py`` decides when the next round of writes or reads starts, and
-``cancellation.py`` which requests are dropped once their client has gone.
+author (``authors.py``). ``group_commit.py`` decides when the next round of writes or reads starts,
+and ``cancellation.py`` which requests are dropped once their client has gone.
 
 On a follower, ``forwarding.py`` sends writes and read-index requests to the leader.
 ``renewals.py`` lets lease renewals bypass the write queue and the local disk, and share the rounds

@@ -8,7 +8,7 @@ member must not vote.
 The mark is overwritten in place when a sync has completed, before anything is acknowledged (1 µs).
 It fits in one sector, so it cannot be torn. It is not synced itself: after a power cut it may be as
 old as the kernel's writeback delay, and is then only a lower bound. Receipts in the write-ahead log
-(:mod:`anchor.storage.log.raft_database`) cover that delay.
+(:mod:`anchor.storage.log.sync_receipts`) cover that delay.
 """
 
 from __future__ import annotations

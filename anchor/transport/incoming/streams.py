@@ -17,7 +17,7 @@ from anchor.transport.codec import Malformed
 from anchor.transport.outbox import Outbox
 from anchor.transport.peer_auth import PeerAuthenticator, Rejection
 from anchor.transport.requests import ForwardResponse
-from anchor.transport.rpc.call import OutboxSender
+from anchor.transport.rpc.outbox_sender import OutboxSender
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -21,8 +21,9 @@ from anchor.transport.errors import (
     TransportError,
     Unreachable,
 )
-from anchor.transport.rpc.call import OutboxSender
-from anchor.transport.rpc.client import ClientCall, Connector, connect
+from anchor.transport.rpc.client import ClientCall, Connector
+from anchor.transport.rpc.dialing import connect
+from anchor.transport.rpc.outbox_sender import OutboxSender
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

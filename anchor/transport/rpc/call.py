@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 import gevent
 from gevent.event import AsyncResult
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 
     from anchor.http2.connection import Http2Connection
     from anchor.http2.headers import Headers
-    from anchor.transport.outbox import Outbox
     from anchor.transport.rpc.backlog import Backlog
 
 _LOGGER = logging.getLogger("anchor.transport")
@@ -307,52 +306,3 @@ class ReceiveWindow:
         self._size_bytes += growth_bytes
         self.update_bytes = self._size_bytes // 4  # each update costs both ends a system call
         return consumed_bytes + growth_bytes
-
-
-# --------------------------------------------------------------------- outbox sender
-# Sends the items of an outbox on a call, subject to backpressure.
-
-T = TypeVar("T")
-
-
-class OutboxSender(Generic[T]):
-    """Sends the items of an outbox, and calls ``finish`` once that is closed and empty.
-
-    While the call is writable, the producer's greenlet sends each item itself. Otherwise items
-    accumulate in the outbox, which may merge or drop them.
-    """
-
-    def __init__(
-        self,
-        call: Call,
-        outbox: Outbox[T],
-        encode: Callable[[T], bytes | list[bytes]],
-        finish: Callable[[], None],
-    ) -> None:
-        self._call = call
-        self._outbox = outbox
-        self.encode = encode
-        self._finish = finish
-        self._finished = False
-        outbox.listener = call.on_writable = self.drain
-        outbox.try_send = self._try_send
-
-    def _try_send(self, item: T) -> bool:
-        """Send an item without queueing it. Return False if the call is not writable."""
-        call = self._call
-        if not call.is_writable:
-            return False
-        call.send(self.encode(item))
-        return True
-
-    def drain(self) -> None:
-        """Send queued items while the call is writable."""
-        call, outbox = self._call, self._outbox
-        while call.is_writable:
-            item = outbox.pop()
-            if item is None:
-                break
-            call.send(self.encode(item))
-        if outbox.closed and not outbox and not self._finished:
-            self._finished = True
-            self._finish()

@@ -17,13 +17,13 @@ from anchor.api.http import fast_parser as parser_module
 from anchor.api.http.fast_parser import IncompleteError, parse_head
 from anchor.api.http.key_json import wants_json
 from anchor.api.http.request_headers import (
-    CONDITION_HEADER_NAMES,
     ConditionHeaders,
     HeaderValues,
     RequestHeaders,
     WriteConditions,
 )
 from anchor.api.http.responses import Problem
+from anchor.api.http.wsgi import CONDITION_HEADER_NAMES
 from anchor.api.kv import preconditions as api_conditions
 from anchor.api.server.application import options
 from anchor.security.tokens import parse_authorization

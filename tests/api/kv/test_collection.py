@@ -9,7 +9,8 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.kv.collection import ENTRY_BYTES, ENTRY_LINES, NDJSON
+from anchor.api.kv.bulk_import import ENTRY_BYTES, ENTRY_LINES
+from anchor.api.kv.collection import NDJSON
 from anchor.api.kv.ndjson import write_line, write_lines
 from anchor.api.limits import Limits
 from anchor.node.consistency import Consistency

@@ -13,8 +13,9 @@ from anchor.backup.continuous.uploader import Uploader
 from anchor.backup.locations import LocationError, Problem
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation
+from anchor.backup.scheduled.failures import BackupFailures
 from anchor.backup.scheduled.host import BackupOptions
-from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
+from anchor.backup.scheduled.location_memory import LocationMemory
 from anchor.backup.segments import GapRecord, decode_segment, parse_segment_name
 from anchor.fsm import LIMITS_GRACE_SUFFIX, StateMachine, clock_suffix, revisions_suffix
 from anchor.fsm.encoding.batches import wall_suffix

@@ -11,7 +11,7 @@ from anchor.backup.continuous import uploader as uploader_module
 from anchor.backup.continuous.uploader import Uploader
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.backup.segments import GapRecord, gap_name
-from anchor.backup.timelines import Head
+from anchor.backup.survey import Head
 from anchor.system.child_process import WorkerError
 from tests.backup.continuous.harness import CLUSTER
 

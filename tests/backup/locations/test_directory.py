@@ -8,7 +8,7 @@ import os
 import pytest
 
 from anchor.backup.locations import LocationError, Problem, open_location
-from anchor.backup.scheduled.retention import list_backups
+from anchor.backup.scheduled.listing import list_backups
 from anchor.system import mounts
 
 

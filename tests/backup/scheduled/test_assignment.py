@@ -5,8 +5,8 @@ from __future__ import annotations
 from math import inf
 from types import SimpleNamespace
 
-from anchor.backup.scheduled.retention import BackupFile, BackupListing
-from anchor.backup.scheduled.scheduler import TAKEOVER_SECONDS, BackupAssignment
+from anchor.backup.scheduled.assignment import TAKEOVER_SECONDS, BackupAssignment
+from anchor.backup.scheduled.listing import BackupFile, BackupListing
 from anchor.node.monitoring.health import Check, is_up_to_date
 from tests.storage.builders import configuration
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.backup.locations.backups import Position, backup_name
-from anchor.backup.scheduled.retention import BackupListing, list_backups, marker_name
+from anchor.backup.scheduled.listing import BackupListing, list_backups, marker_name
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -6,8 +6,8 @@ import pytest
 
 from anchor.backup.locations import StoredObject
 from anchor.backup.locations.backups import Position, backup_name
+from anchor.backup.scheduled.listing import build_listing, recipients_name
 from anchor.backup.scheduled.recipients import WINDOW_SECONDS, Allowance, Keys, needed_keys
-from anchor.backup.scheduled.retention import build_listing, recipients_name
 from anchor.backup.timelines import Marker
 
 NAME = backup_name(

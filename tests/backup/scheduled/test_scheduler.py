@@ -12,7 +12,7 @@ import pytest
 
 from anchor.backup.scheduled import launcher, scheduler
 from anchor.backup.scheduled.host import BackupOptions
-from anchor.backup.scheduled.retention import list_backups
+from anchor.backup.scheduled.listing import list_backups
 from anchor.backup.scheduled.scheduler import BackupScheduler
 from anchor.system import child_process
 from tests.node.snapshots.harness import Member
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.backup.scheduled.retention import BackupListing
+    from anchor.backup.scheduled.listing import BackupListing
 
 pytestmark = pytest.mark.system
 

@@ -6,14 +6,14 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupReader
-from anchor.backup.scheduled.retention import list_backups
+from anchor.backup.scheduled.listing import list_backups
 from tests.cluster.processes import running_cluster
 from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.backup.scheduled.retention import BackupFile
+    from anchor.backup.scheduled.listing import BackupFile
     from tests.cluster.processes import NodeProcess
 
 INTERVAL_SECONDS = 5

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.backup.recovery import examine
-from anchor.node.startup import PeerHandler
+from anchor.node.peer_handler import PeerHandler
 from anchor.transport import LocalMember, Transport
 from tests.cluster.members.support import fails_to_start, post, rolled_back, write
 from tests.cluster.processes import NodeProcess, running_cluster

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import grpc
 import pytest
 
-from anchor.api.auth.user_admin import describe_permissions
+from anchor.api.auth.permissions_json import describe_permissions
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.health_pb2 import HealthCheckResponse
 from anchor.etcd.methods import AUTH_METHODS, METHODS

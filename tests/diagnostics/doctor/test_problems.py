@@ -14,7 +14,7 @@ import pytest
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.security import pki_directory
-from anchor.security.pki_directory import CERTIFICATE_DAYS
+from anchor.security.certificates import CERTIFICATE_DAYS
 from tests.backup.replay.archives import alter
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock

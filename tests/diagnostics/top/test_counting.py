@@ -8,9 +8,9 @@ import pytest
 
 from anchor.api.admin.top import describe_load
 from anchor.fsm import StateMachine
-from anchor.node.monitoring import load_report as windows
 from anchor.node.monitoring.load_report import Load, Selection, member_report
 from anchor.node.recorders import load_meter as meters
+from anchor.node.recorders import load_window as windows
 from anchor.node.recorders.load_meter import Access, range_access
 from anchor.node.watch.fan_out import WatchHub
 from anchor.security.permissions import prefix_range, single_key_range

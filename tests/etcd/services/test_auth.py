@@ -32,8 +32,9 @@ from anchor.fsm import encode_put
 from anchor.node.watch.fan_out import NullFormat, WatchScope
 from anchor.replica.errors import NoLeader
 from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller
+from anchor.security.passwords import hash_password, verify_password
 from anchor.security.permissions import Permissions
-from anchor.security.users import USER, hash_password, verify_password
+from anchor.security.users import USER
 from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, SecuredApp
 from tests.api.serving import serving
 from tests.api.stores import NodeStore, running_store

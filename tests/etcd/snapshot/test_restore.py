@@ -17,8 +17,8 @@ from anchor.etcd.snapshot.state import map_accounts
 from anchor.fsm import clock_suffix, encode_batch
 from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.raft import Entry, EntryKind
+from anchor.security.passwords import verify_password
 from anchor.security.permissions import ALL_KEYS, Permissions
-from anchor.security.users import verify_password
 from anchor.settings import MAX_KEY_BYTES
 from anchor.storage import DataDirectory
 from tests.cli.processes import run

@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.security import pki_directory
 from anchor.security.admin_hash import read_admin_hash
-from anchor.security.credentials import BadCredentials, load, prefers_x25519
+from anchor.security.client_hello import prefers_x25519
+from anchor.security.credentials import BadCredentials, load
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, CA_KEY_FILE, NODE_FILES
+from anchor.security.passwords import hash_password, login_token
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
 from anchor.security.tokens import parse_authorization
 from anchor.security.users import (
@@ -28,9 +30,7 @@ from anchor.security.users import (
     Token,
     User,
     encode_role,
-    hash_password,
     hash_token,
-    login_token,
     token_record_name,
 )
 from tests.fuzzing.target import Target, kind_of, require

@@ -28,7 +28,7 @@ ARCHIVE = (
     Mutant(
         "archive-head-skips-holes",
         "entries count as archived although the segment before them is missing",
-        "backup/timelines.py",
+        "backup/survey.py",
         "if name.first_index <= index + (head is not None or not is_needed):",
         "if name.first_index:",
         Tested(f"{_FAILURES}::test_recorded_gap_is_filled_by_a_node_that_has_the_entries"),
@@ -36,7 +36,7 @@ ARCHIVE = (
     Mutant(
         "older-backup-closes-gap",
         "a gap counts as closed by a full backup that precedes it",
-        "backup/timelines.py",
+        "backup/survey.py",
         " or backups[-1].log_index < gap.log_index",
         "",
         Tested(f"{_FAILURES}::test_one_gap_is_recorded_if_no_node_has_the_entries"),

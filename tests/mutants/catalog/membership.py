@@ -172,7 +172,7 @@ MEMBERSHIP = (
     Mutant(
         "lost-disk-replaced-early",
         "a lost disk is replaced while another member lacks entries that it helped to commit",
-        "node/membership/add.py",
+        "node/membership/auto_replace.py",
         "return max(raft.commit_index, 0 if progress is None else progress.match_index)",
         "return 0",
         Tested(

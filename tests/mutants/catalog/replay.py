@@ -30,7 +30,7 @@ REPLAY = (
     Mutant(
         "gap-revives-tokens",
         "a token that was revoked during a gap is valid after a restore",
-        "backup/replay/restore.py",
+        "backup/replay/revoked_tokens.py",
         "for backup in _later_backups(catalog, state):",
         "for backup in ():",
         Tested(_TESTS + "test_restore.py::test_tokens_that_were_revoked_later_stay_revoked"),

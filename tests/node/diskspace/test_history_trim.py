@@ -2,14 +2,14 @@
 
 from types import SimpleNamespace
 
-from anchor.node.diskspace import manager
-from anchor.node.diskspace.manager import HistoryTrimmer
+from anchor.node.diskspace import history_trim
+from anchor.node.diskspace.history_trim import HistoryTrimmer
 from anchor.replica.errors import NoLeader
 from tests.replica.replicas import World, put
 
 
 def test_a_large_excess_is_released_without_waiting_for_the_next_poll(monkeypatch):
-    monkeypatch.setattr(manager, "URGENT_EXCESS_BYTES", 1000)
+    monkeypatch.setattr(history_trim, "URGENT_EXCESS_BYTES", 1000)
     monkeypatch.setattr("anchor.fsm.apply.history.MAX_TRIMMED_RECORDS", 2)
     world = World()
     leader = world.elect("n1")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership.add import required_index
+from anchor.node.membership.auto_replace import required_index
 from anchor.raft import Member
 from anchor.transport import Identification, JoinRequest, JoinResponse, Unreachable
 from tests.node.membership.harness import membership_of, run_during

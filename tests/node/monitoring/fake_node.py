@@ -6,8 +6,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
+from anchor.backup.scheduled.failures import BackupFailures
 from anchor.backup.scheduled.host import BackupOptions
-from anchor.backup.scheduled.location_memory import BackupFailures
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check, run_checks
 from anchor.node.monitoring.metrics import Family, collect_metrics

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from anchor.node.events import Events
-from anchor.node.monitoring.stats import ElectionTracker
+from anchor.node.monitoring.elections import ElectionTracker
 from anchor.raft import Role
 
 if TYPE_CHECKING:

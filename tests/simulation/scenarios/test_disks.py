@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.membership.add import other_voters, required_index, voters_behind
+from anchor.node.membership.auto_replace import other_voters, required_index, voters_behind
 from tests.simulation.faults.lost_disk import propose_replacement, replace_disk
 from tests.simulation.plan import Plan
 from tests.simulation.scenarios.scenario import Scenario, scripted

@@ -12,7 +12,7 @@ import pytest
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.storage import DataDirectory, rocks
 from anchor.storage.errors import StorageError, SyncError
-from anchor.storage.log.raft_database import KernelSync
+from anchor.storage.log.kernel_sync import KernelSync
 from tests.cluster.harness.loop_disk import Disk, unavailable_reason
 from tests.storage.builders import NODE_ID, entry, opened
 

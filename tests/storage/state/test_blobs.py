@@ -12,12 +12,12 @@ import pytest
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState, rocks
 from anchor.storage.hard_links import TableLinker
-from anchor.storage.inspection import without_torn_tails
 from anchor.storage.rocksdb_files import current_manifest, read_manifest
 from anchor.storage.state import blobs
 from anchor.storage.state.blobs import BlobFile, GarbagePolicy
 from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
+from anchor.storage.torn_tails import without_torn_tails
 from tests.storage.builders import with_protocol
 
 RECORD_BYTES = 20_000

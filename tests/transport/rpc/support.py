@@ -6,7 +6,7 @@ from functools import partial
 
 from anchor.http2.grpc_framing import Status
 from anchor.transport.outbox import Outbox
-from anchor.transport.rpc.call import OutboxSender
+from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import Method, ServerCall
 from tests.transport.grpcio import FAIL, MANY, ONE
 from tests.waiting import run_until

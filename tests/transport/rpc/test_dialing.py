@@ -12,7 +12,7 @@ from gevent.event import Event
 from gevent.queue import Queue
 
 from anchor.http2.grpc_framing import CallFailed
-from anchor.transport.rpc import client
+from anchor.transport.rpc import dialing
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -37,9 +37,9 @@ def test_next_address_is_tried_if_the_first_is_dead(
             filler.connect_ex(full.getsockname())
         hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.1"]
         addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, port)) for host in hosts]
-        monkeypatch.setattr(client, "getaddrinfo", lambda *_, **__: addresses)
-        monkeypatch.setattr(client, "_CONNECT_SECONDS", 0.2)
-        with client.connect(("several.example", port)) as sock:
+        monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: addresses)
+        monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.2)
+        with dialing.connect(("several.example", port)) as sock:
             assert sock.getpeername() == ("127.0.0.1", port)
         for filler in fillers:
             filler.close()
@@ -57,17 +57,17 @@ def test_slow_attempt_is_not_cancelled_by_later_ones(
         def connect(self, address: Any) -> None:
             started.append(self)
             if len(started) == 2:  # the last attempt must not time out on a busy machine
-                monkeypatch.setattr(client, "_CONNECT_SECONDS", 60.0)
+                monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 60.0)
             if len(started) == 3:
                 all_started.set()
             (all_started if self is started[0] else Event()).wait()
             super().connect(address)
 
     addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", listener.getsockname())]
-    monkeypatch.setattr(client, "getaddrinfo", lambda *_, **__: addresses)  # at once
-    monkeypatch.setattr(client, "Socket", SlowSocket)
-    monkeypatch.setattr(client, "_CONNECT_SECONDS", 0.01)
-    with client.connect(listener.getsockname()) as sock:
+    monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: addresses)  # at once
+    monkeypatch.setattr(dialing, "Socket", SlowSocket)
+    monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.01)
+    with dialing.connect(listener.getsockname()) as sock:
         assert sock is started[0]
     gevent.idle()  # let the other attempts exit
     assert [each.fileno() for each in started] == [-1] * 3
@@ -83,19 +83,19 @@ def test_concurrent_lookups_of_one_name_are_shared(monkeypatch: pytest.MonkeyPat
         responded.wait()
         raise socket.gaierror(-3, "Temporary failure in name resolution")
 
-    monkeypatch.setattr(client, "getaddrinfo", resolve)
-    monkeypatch.setattr(client, "_SLOW_LOOKUP_SECONDS", 0.01)
+    monkeypatch.setattr(dialing, "getaddrinfo", resolve)
+    monkeypatch.setattr(dialing, "_SLOW_LOOKUP_SECONDS", 0.01)
     for _ in range(3):
         with pytest.raises(CallFailed, match=r"DNS lookup .* timed out"):
-            client.connect(("slow.example", 1))
+            dialing.connect(("slow.example", 1))
     assert len(lookups) == 1
-    monkeypatch.setattr(client, "_SLOW_LOOKUP_SECONDS", 5)
+    monkeypatch.setattr(dialing, "_SLOW_LOOKUP_SECONDS", 5)
     gevent.spawn(responded.set)
     with pytest.raises(CallFailed, match="has no address"):
-        client.connect(("slow.example", 1))
+        dialing.connect(("slow.example", 1))
     assert len(lookups) == 1
     gevent.sleep(0)
-    assert not client._lookups
+    assert not dialing._lookups
 
 
 def test_the_last_answer_is_used_until_the_name_is_known_to_be_gone(
@@ -109,16 +109,16 @@ def test_the_last_answer_is_used_until_the_name_is_known_to_be_gone(
             raise result
         return result
 
-    monkeypatch.setattr(client, "getaddrinfo", resolve)
+    monkeypatch.setattr(dialing, "getaddrinfo", resolve)
     results.put([(socket.AF_INET, socket.SOCK_STREAM, 6, "", listener.getsockname())])
-    client.connect(target).close()
-    client.connect(target).close()  # the lookup hangs
+    dialing.connect(target).close()
+    dialing.connect(target).close()  # the lookup hangs
     results.put(socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution"))
     gevent.idle()
-    assert not client._lookups
-    client.connect(target).close()
+    assert not dialing._lookups
+    dialing.connect(target).close()
     results.put(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
     gevent.idle()
     results.put(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
     with pytest.raises(CallFailed, match="has no address"):
-        client.connect(target)
+        dialing.connect(target)

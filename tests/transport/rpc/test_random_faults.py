@@ -11,8 +11,8 @@ import gevent
 import pytest
 
 from anchor.transport.outbox import Outbox
-from anchor.transport.rpc.call import OutboxSender
 from anchor.transport.rpc.client import ClientCall, Connector
+from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import RpcServer
 from tests.seeds import FIRST_SEED
 from tests.transport.grpcio import MANY, ONE

@@ -22,9 +22,9 @@ from anchor.http2.headers import encode_headers
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel, Upload
-from anchor.transport.rpc.call import OutboxSender
 from anchor.transport.rpc.client import ClientCall, Connector
 from anchor.transport.rpc.connection import LIMITS
+from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import MAX_CONNECTIONS, Method, RpcServer, ServerCall
 from tests.http2.messages import with_prefix
 from tests.transport.grpcio import FAIL, MANY, ONE

@@ -19,15 +19,13 @@ from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.new_history import new_cluster_entries
 from anchor.backup.replay.scratch import ScratchState
+from anchor.backup.scheduled.failures import BackupFailures
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.backup.scheduled.launcher import BackupError
-from anchor.backup.scheduled.location_memory import BackupFailures, LocationMemory
+from anchor.backup.scheduled.listing import list_backups, recipients_name
+from anchor.backup.scheduled.location_memory import LocationMemory
 from anchor.backup.scheduled.recipients import Keys, needed_keys
-from anchor.backup.scheduled.retention import (
-    delete_unneeded_segments,
-    list_backups,
-    recipients_name,
-)
+from anchor.backup.scheduled.retention import delete_unneeded_segments
 from anchor.fsm import (
     KEY_PREFIX,
     LIMITS_GRACE_SUFFIX,
