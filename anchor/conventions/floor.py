@@ -10,6 +10,10 @@ below the floor. Both follow from the history of the keys, and neither from a re
 memory. So all readers agree, also after a restart.
 
 A leaver does not count either once another service is known to hold its address (``is_taken``).
+
+Two services with one address are either one process under two names, or one has succeeded the
+other. No key tells which, so the order of the events decides. In doubt the address is dropped: a
+missing fallback costs capacity, but a wrong one gives clients another service's responses.
 """
 
 from __future__ import annotations
@@ -107,12 +111,6 @@ def _earlier_leavers(
         if key in unknown:
             leavers.append(key)
     return leavers
-
-
-# --------------------------------------------------------------------- reused addresses
-# Two services with one address are either one process under two names, or one has succeeded the
-# other. No key tells which, so the order of the events decides. In doubt the address is dropped: a
-# missing fallback costs capacity, but a wrong one gives clients another service's responses.
 
 
 def is_taken(

@@ -9,9 +9,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-# --------------------------------------------------------------------- escaping
-# Escapes the characters that are unsafe on a terminal or in a log.
-
 # Characters that could forge or hide a log line, or fail to encode: control characters, line and
 # paragraph separators, bidirectional controls and lone surrogates.
 _CONTROLS = r"\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
@@ -39,10 +36,6 @@ def _escaped(match: re.Match[str]) -> str:
     if 0xDC80 <= code <= 0xDCFF:  # a byte that was not UTF-8 (PEP 383)
         return f"\\x{code - 0xDC00:02x}"
     return f"\\x{code:02x}" if code < 0x100 else f"\\u{code:04x}"
-
-
-# --------------------------------------------------------------------- plurals
-# Formats counts and lists for messages.
 
 
 def counted(count: int, singular: str, plural: str = "") -> str:

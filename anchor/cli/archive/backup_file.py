@@ -6,18 +6,13 @@
 
 from __future__ import annotations
 
-import gzip
 import io
 import json
-import shutil
-import tempfile
 import uuid
-import zipfile
-import zlib
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from itertools import chain
-from typing import IO, TYPE_CHECKING, BinaryIO, cast
+from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.backup.file_format import MAGIC, BackupReader
 from anchor.backup.locations import age, open_location
@@ -27,6 +22,7 @@ from anchor.backup.replay.catalog import list_catalogs
 from anchor.backup.replay.restore import used_revision
 from anchor.backup.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot
+from anchor.cli.archive.unpacking import GZIP_MAGIC, ZIP_MAGIC, unpacked
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import table
 from anchor.cli.terminal.progress import Progress
@@ -206,9 +202,6 @@ def _counting_reader(read: Callable[[int], bytes], progress: Progress) -> Callab
     return read_and_count
 
 
-# --------------------------------------------------------------------- opening
-# Opens one backup that may be encrypted, compressed or in S3.
-
 MAX_LAYERS = 2  # encryption and compression, in either order
 
 
@@ -282,58 +275,3 @@ class _ChunkReader(io.RawIOBase):
             return count
         self._current = io.BytesIO(next(self._chunks, b""))
         return self._current.readinto(buffer)
-
-
-# --------------------------------------------------------------------- unpacking
-# Unpacks a backup or an etcd snapshot from a gzip or zip file, such as k3s writes.
-
-GZIP_MAGIC, ZIP_MAGIC = b"\x1f\x8b", b"PK\x03\x04"
-MAX_UNPACKED_BYTES = 8 << 30  # the largest quota that etcd recommends
-
-_COPY_BYTES = 1 << 20
-_DAMAGE = (EOFError, gzip.BadGzipFile, zipfile.BadZipFile, zlib.error)
-
-
-@contextmanager
-def unpacked(name: object, packed: BinaryIO, *, is_zip: bool) -> Iterator[BinaryIO]:
-    """Yield the content as a temporary file without a name. Raises StorageError or OSError."""
-    with ExitStack() as resources:
-        try:
-            if is_zip and not packed.seekable():  # its directory is at the end
-                packed = resources.enter_context(_copy_of(name, packed))
-            source = _only_member(name, packed) if is_zip else gzip.GzipFile(fileobj=packed)
-            resources.callback(source.close)
-            copy = resources.enter_context(_copy_of(name, source))
-        except (*_DAMAGE, NotImplementedError) as error:
-            raise StorageError(f"{name}: cannot be unpacked: {error}") from None
-        yield copy
-
-
-def _only_member(name: object, packed: BinaryIO) -> IO[bytes]:
-    archive = zipfile.ZipFile(packed)
-    members = [each for each in archive.infolist() if not each.is_dir()]
-    members = [each for each in members if not each.filename.startswith("__MACOSX/")]
-    if len(members) != 1:
-        raise StorageError(f"{name}: holds {len(members)} files; unpack it, and name one of them")
-    if members[0].flag_bits & 1:
-        raise StorageError(f"{name}: has a password; unpack it first")
-    return archive.open(members[0])
-
-
-@contextmanager
-def _copy_of(name: object, source: IO[bytes] | gzip.GzipFile) -> Iterator[BinaryIO]:
-    """Copy the content, or only its beginning if that shows that it is of no use."""
-    limit = min(MAX_UNPACKED_BYTES, shutil.disk_usage(tempfile.gettempdir()).free // 2)
-    with tempfile.TemporaryFile() as copy:
-        with Progress("unpacking") as progress:
-            chunk = source.read(_COPY_BYTES)
-            is_usable = chunk.startswith((MAGIC, age.MAGIC, ZIP_MAGIC)) or is_bbolt(chunk)
-            while chunk:
-                if copy.tell() + len(chunk) > limit:
-                    raise StorageError(
-                        f"{name}: unpacks to more than {format_size(limit)}; unpack it yourself"
-                    )
-                progress.add(copy.write(chunk))
-                chunk = source.read(_COPY_BYTES) if is_usable else b""
-        copy.seek(0)
-        yield cast("BinaryIO", copy)

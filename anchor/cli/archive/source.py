@@ -148,10 +148,6 @@ def _newest(documents: Iterable[dict[str, object]], limit: int) -> Iterator[dict
         raise translate_os(error, Path("TMPDIR")) from None
 
 
-# --------------------------------------------------------------------- opening
-# Opens the archive that the command line names.
-
-
 @contextmanager
 def open_archive(
     options: ArchiveOptions,
@@ -201,9 +197,6 @@ def target_of(point: Point | None) -> Target:
         return Target(point.revision, point.time_us)
     return Target(time_us=time.time_ns() // 1000 - point.age_ms * 1000)
 
-
-# --------------------------------------------------------------------- snapshot
-# ``snapshot info`` and ``snapshot restore`` for a location.
 
 MAX_SHOWN_PROBLEMS = 10  # for each cluster; --json has all
 

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
-from anchor.cli.terminal.errors import INFO, WARNING, print_error, print_line
+from anchor.cli.terminal.errors import print_error, print_line
+from anchor.cli.terminal.journald import INFO, WARNING
 from anchor.cli.terminal.output import describe_error
 from anchor.client import ClientError
 from anchor.runner.command import Command

@@ -340,9 +340,6 @@ class OneOf:
         return text.lower()
 
 
-# --------------------------------------------------------------------- backup types
-# Parsers for backup locations and age recipients.
-
 _BECH32_ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _BECH32_GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 _SECRETS = re.compile(r"(?<=AGE-SECRET-KEY-)\S+|(?<=://)\S*:\S*(?=@)|(?<=\?)\S+=\S+", re.IGNORECASE)
@@ -412,10 +409,6 @@ def _has_valid_checksum(key: str) -> bool:
         for bit, term in enumerate(_BECH32_GENERATOR):
             checksum ^= term * (top >> bit & 1)
     return checksum == 1
-
-
-# --------------------------------------------------------------------- witness types
-# Parsers for the location of a witness.
 
 
 def witness_location(text: str) -> str:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.cli.options.loader import did_you_mean, read_flags, unknown_variables
 from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.parse import aliases, client_commands
-from anchor.cli.parse.actions import Plan, RunCluster, RunDashboard, RunNode, Show, UsageErrors
+from anchor.cli.parse.actions import Plan, Show, UsageErrors
+from anchor.cli.parse.dashboard import with_dashboard
 from anchor.cli.parse.node import CLUSTER_CONFLICTS, plan_cluster, plan_node
-from anchor.cli.parse.sources import Sources, merge_sources, server_ca_file
+from anchor.cli.parse.sources import merge_sources
 from anchor.cli.parse.subcommands import (
     ALL_SUBCOMMANDS,
     JSON_SUBCOMMANDS,
@@ -24,7 +24,7 @@ from anchor.cli.parse.subcommands import (
 from anchor.cli.usage import manual
 from anchor.cli.usage.help import format_columns, overview, usage_hint
 from anchor.conventions.text import printable
-from anchor.settings import VERSION, is_wildcard, join_address
+from anchor.settings import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -155,63 +155,3 @@ def _suggestion(word: str) -> str:
             return f"; use {', '.join(group[:-1])} or {group[-1]}" if group[1:] else ""
     commands = [*ALL_SUBCOMMANDS, *aliases.COMMAND_ALIASES]
     return did_you_mean(word, [*commands, *(name.split()[0] for name in commands)])
-
-
-# --------------------------------------------------------------------- dashboard
-# Builds the dashboard's plan, for ``--tui`` and for the ``dashboard`` subcommand.
-
-
-def with_dashboard(
-    background: RunNode | RunCluster, sources: Sources, arguments: Sequence[str]
-) -> Plan:
-    """Return the plan for ``--tui``: the dashboard, with a node or cluster in the background."""
-    nodes = background.nodes if isinstance(background, RunCluster) else (background.settings,)
-    endpoints = []
-    for node in nodes:
-        host = node.host
-        if is_wildcard(host):
-            host = "::1" if ":" in host else "127.0.0.1"
-        scheme = "" if node.credentials is None else "https://"
-        address = join_address(host, node.http_port)
-        # An ordinary server certificate may list only the advertised name.
-        endpoints.append(scheme + (node.http_address if sources.get("cert-file") else address))
-    credentials = nodes[0].credentials
-    ca_path = ""
-    if credentials is not None:
-        own_ca = server_ca_file(sources) if isinstance(background, RunNode) else None
-        ca_path = str((own_ca or credentials.ca).absolute())
-    return replace(
-        dashboard_plan(tuple(endpoints), sources),
-        background=background,
-        arguments=tuple(_without_dashboard_flags(arguments)),
-        variables=(("ANCHOR_CA", ca_path),) if ca_path else (),
-        warnings=background.warnings,
-    )
-
-
-def dashboard_plan(endpoints: tuple[str, ...], sources: Sources) -> RunDashboard:
-    """Return a plan that has the endpoints and the values of ``DASHBOARD_OPTIONS``."""
-    return RunDashboard(
-        endpoints,
-        theme=sources.get("theme"),
-        ascii_only=sources.get("ascii", False),
-        is_read_only=sources.get("read-only", False),
-    )
-
-
-def _without_dashboard_flags(arguments: Sequence[str]) -> list[str]:
-    """Remove ``--tui``, the dashboard flags and their values from the arguments."""
-    dashboard_flags = {option.flag: option for option in DASHBOARD_OPTIONS} | {
-        option.flag: option for option in NODE_OPTIONS if option.name == "tui"
-    }
-    kept: list[str] = []
-    is_value = False
-    for argument in arguments:
-        option = dashboard_flags.get(argument.partition("=")[0])
-        if option is not None:
-            is_value = "=" not in argument and not option.is_switch
-        elif is_value:
-            is_value = False
-        else:
-            kept.append(argument)
-    return kept

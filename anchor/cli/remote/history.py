@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
-import sys
 from base64 import b64encode
 from contextlib import suppress
 from dataclasses import dataclass
@@ -13,27 +11,24 @@ from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlencode
 
 from anchor.cli.options import value_types
-from anchor.cli.options.options import CLIENT_OPTIONS, OWN, TOKEN_VARIABLE, Option
-from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, RunSubcommand
+from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.progress import StatusLine, progress_bar
-from anchor.cli.terminal.streams import write_unescaped
-from anchor.cli.usage.help import program_name
 from anchor.client import ClientError, Refused
 from anchor.client.connections import Request
 from anchor.client.core.responses import json_object
 from anchor.client.download import open_download
 from anchor.client.partial_listing import page_request, readable_pages
-from anchor.conventions.text import counted, printable_lines
+from anchor.conventions.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, HistoryChange
     from anchor.conventions.points import Point
-    from anchor.reports.lines import Line
 
 RESTRICTED_NOTE = "only the keys that you may read are shown"
 
@@ -126,49 +121,6 @@ def note_expiring_keys(count: int) -> None:
         print_note(f"skipped {keys} with a TTL or lease; 'get --prefix' includes them")
 
 
-def command_line(plan: RunSubcommand, *words: str) -> str:
-    """Return a shell command that runs a subcommand on the plan's cluster, as the plan's user."""
-    program = program_name(sys.argv[0])
-    program = program if program == "python -m anchor" else _shell_word(program)
-    return f"{program} {arguments_for(plan, *words)}"
-
-
-def arguments_for(plan: RunSubcommand, *words: str) -> str:
-    """Return the words and the plan's connection options, quoted for a shell.
-
-    Options from the environment are included, because it may have applied to one command only.
-    """
-    flags = []
-    if plan.endpoints != DEFAULT_ENDPOINTS or os.environ.get("ANCHOR_ENDPOINTS"):
-        flags.append(f"--endpoints={','.join(plan.endpoints)}")
-    end = words.index("--") if "--" in words else len(words)
-    parts = (*words[:end], *flags), words[end:]
-    before, after = (" ".join(map(_shell_word, part)) for part in parts)
-    return f"{before}{credential_flags(plan)} {after}".rstrip()
-
-
-def credential_flags(plan: RunSubcommand, *, without: str = "") -> str:
-    """Return the flags that name the plan's credential files, each quoted and after a space."""
-    files = dict(plan.variables)
-    if uses_token_variable(plan):
-        files.pop("ANCHOR_TOKEN_FILE", None)  # as a flag, it would take precedence
-    options = (each for each in CLIENT_OPTIONS if each.variable in files and each.name != without)
-    return "".join(f" {each.flag}={_shell_word(files[each.variable])}" for each in options)
-
-
-def uses_token_variable(plan: RunSubcommand) -> bool:
-    """Return whether the plan's token is in ``ANCHOR_TOKEN``, and so cannot be printed."""
-    return bool(dict(plan.variables).get(TOKEN_VARIABLE, os.environ.get(TOKEN_VARIABLE)))
-
-
-def _shell_word(word: str) -> str:
-    """Quote a word. What a terminal cannot show is escaped in ``$'...'`` (POSIX.1-2024)."""
-    if word.isprintable():
-        return shlex.quote(word)
-    escaped = re.sub(rb"[^ -~]|['\\]", lambda match: b"\\%03o" % match[0][0], os.fsencode(word))
-    return f"$'{escaped.decode()}'"
-
-
 def prefix_of(plan: RunSubcommand) -> bytes:
     """Return the optional PREFIX operand."""
     return os.fsencode("".join(plan.operands))
@@ -218,9 +170,6 @@ def revision_of(client: Client, at: Point | None, consistency: str) -> int | Non
     """Return the revision of a point, if there is one."""
     return None if at is None else client.revision_at(at, consistency=consistency)
 
-
-# --------------------------------------------------------------------- options
-# The options that select a point in history or an archive, and their checks.
 
 _DATE, _TIME = r"[0-9]{4}-[0-9]{2}-[0-9]{2}", r"[0-9]{1,2}:[0-9]{2}"
 
@@ -286,30 +235,3 @@ def unquoted_times(arguments: Sequence[str], options: Iterable[Option]) -> list[
         for flag, date, time in zip(words, words[1:], words[2:], strict=False)
         if flag in flags and re.fullmatch(_DATE, date) and re.match(_TIME, time)
     ]
-
-
-# --------------------------------------------------------------------- printer
-# Writes lines to standard output, in color on a terminal.
-
-_CHUNK_CHARACTERS = 1 << 16
-
-
-def write_lines(lines: Iterable[Line]) -> None:
-    """Write lines and flush them. On a terminal, control characters in the text are escaped."""
-    is_terminal = sys.stdout.isatty()
-    has_color = is_terminal and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
-    encoding = sys.stdout.encoding if is_terminal else "utf-8"
-    chunk: list[str] = []
-    size = 0
-    for line in lines:
-        for text, style in line:
-            shown = printable_lines(text) if is_terminal else text
-            is_styled = has_color and style.value and text
-            chunk.append(f"\x1b[{style.value}m{shown}\x1b[m" if is_styled else shown)
-            size += len(shown)
-        chunk.append("\n")
-        size += 1
-        if size >= _CHUNK_CHARACTERS:
-            write_unescaped("".join(chunk).encode(encoding, "backslashreplace"))
-            chunk, size = [], 0
-    write_unescaped("".join(chunk).encode(encoding, "backslashreplace"))

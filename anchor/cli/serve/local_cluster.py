@@ -240,8 +240,6 @@ class LocalCluster:
             consequence = "the others keep running" if has_quorum else "quorum is lost"
             self._print(f"{child.name} {describe_exit(code)}; {consequence}")
 
-    # ----------------------------------------------------------------- readiness
-
     def _await_readiness(self) -> None:
         """Poll all nodes until they form one cluster. Runs in its own thread."""
         nodes = self.plan.nodes
@@ -301,8 +299,6 @@ class LocalCluster:
             f"anchor: Ctrl-C stops them; the same command resumes from {self.plan.directory}/.",
         ):
             self._output.write(f"{line}\n".encode(errors="backslashreplace"))
-
-    # ----------------------------------------------------------------- output
 
     def _forward_line(self, child: Child, line: bytes) -> None:
         is_json = self.plan.nodes[0].log_format == "json"  # names its node, and must stay valid

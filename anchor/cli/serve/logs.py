@@ -16,7 +16,7 @@ import sys
 from typing import TYPE_CHECKING, TextIO
 
 from anchor.cli.options.options import SUPERVISED_VARIABLE
-from anchor.cli.terminal import errors
+from anchor.cli.terminal import journald
 from anchor.conventions.text import printable
 from anchor.system import line_writer
 
@@ -30,10 +30,10 @@ _RESERVED_FIELDS = frozenset({"time", "level", "node", "logger", "traceback"})
 _COLORS = {"DEBUG": "2", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
 _LEVEL_NAMES = {"WARNING": "WARN", "CRITICAL": "FATAL"}
 _PRIORITIES = {
-    "DEBUG": errors.DEBUG,
-    "WARNING": errors.WARNING,
-    "ERROR": errors.ERROR,
-    "CRITICAL": errors.CRITICAL,
+    "DEBUG": journald.DEBUG,
+    "WARNING": journald.WARNING,
+    "ERROR": journald.ERROR,
+    "CRITICAL": journald.CRITICAL,
 }
 
 # The audit log is written at every level.
@@ -68,7 +68,7 @@ def configure(
         formatter: logging.Formatter = TextFormatter("" if supervised else node_id, color=color)
     else:
         formatter = JsonFormatter(node_id)
-    handler = _Handler(stream, for_journal=errors.is_journal_stream(stream, environ))
+    handler = _Handler(stream, for_journal=journald.is_journal_stream(stream, environ))
     handler.setFormatter(formatter)
     if stream is sys.stderr and (writer := line_writer.stderr_writer()) is not None:
         writer.format_notice = handler.format_warning
@@ -130,7 +130,7 @@ class _Handler(logging.StreamHandler[TextIO]):
         except Exception as error:  # noqa: BLE001 - a bad log call must not crash the node
             line = f"unformattable log message {printable(repr(record.msg))}: {error!r}"
         if self._for_journal:
-            line = errors.with_priority(line, _PRIORITIES.get(record.levelname, errors.INFO))
+            line = journald.with_priority(line, _PRIORITIES.get(record.levelname, journald.INFO))
         return line
 
 

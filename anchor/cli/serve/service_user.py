@@ -14,7 +14,7 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from anchor.cli.options.options import SETTINGS_FILE
-from anchor.cli.serve import systemd
+from anchor.cli.serve import aws_file, settings_file, systemd
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.serve.systemd import AWS_FILE, DATA_DIRECTORY, NAME, STATE, UNIT
 from anchor.cli.terminal.errors import describe_file_error, print_error, print_note
@@ -83,13 +83,13 @@ def _installed() -> _Service | None:
         return None
     properties = "--property=User,Group,SupplementaryGroups,SubState"
     try:
-        unit = systemd.variables_in(systemd.run("systemctl", "show", properties, NAME))
+        unit = aws_file.variables_in(systemd.run("systemctl", "show", properties, NAME))
         user = pwd.getpwnam(unit["User"])
     except (StartError, KeyError):  # systemd is not running, or the unit has no permanent user
         return None
     directory = DATA_DIRECTORY
     with suppress(OSError, ValueError, KeyError):
-        directory = Path(str(systemd.parse_settings(SETTINGS_FILE.read_text())["dir"]))
+        directory = Path(str(settings_file.parse_settings(SETTINGS_FILE.read_text())["dir"]))
     groups = f"{unit['Group']} {unit['SupplementaryGroups']}".split()
     is_started = unit["SubState"] in {"start", "running", "auto-restart"}
     return _Service(user, groups, directory, is_started)
@@ -109,7 +109,7 @@ def _load_aws_variables() -> None:
     """Take all of the service's variables or none, so that its keys go only to its own server."""
     if not any(name.startswith("AWS_") for name in os.environ):
         with suppress(OSError):
-            os.environ.update(systemd.variables_in(AWS_FILE.read_text()))
+            os.environ.update(aws_file.variables_in(AWS_FILE.read_text()))
 
 
 def _is_denied(path: Path, mode: int) -> bool:

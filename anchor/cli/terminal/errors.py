@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import sys
 from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
+from anchor.cli.terminal.journald import ERROR, WARNING, is_journal_stream, with_priority
 from anchor.conventions.text import printable, printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-    from typing import TextIO
 
     from anchor.client import Unreachable
 
@@ -74,28 +73,3 @@ def endpoints_hint(endpoints: tuple[str, ...], error: Unreachable) -> str:
     rejected.
     """
     return _ENDPOINTS_HINT if endpoints == DEFAULT_ENDPOINTS and not error.certificate else ""
-
-
-# --------------------------------------------------------------------- journald
-# Syslog priority prefixes such as ``<3>``, which journald strips from a line and records.
-#
-# They make ``journalctl -p warning`` work without changing the text of the line.
-
-# Priorities from syslog(3).
-CRITICAL, ERROR, WARNING, INFO, DEBUG = 2, 3, 4, 6, 7
-
-
-def is_journal_stream(stream: TextIO, environ: Mapping[str, str]) -> bool:
-    """Return whether the stream goes directly to journald. A pipe would show the prefixes."""
-    if "JOURNAL_STREAM" not in environ:
-        return False
-    try:
-        status = os.fstat(stream.fileno())
-    except (AttributeError, OSError, ValueError):  # missing, closed or not a file
-        return False
-    return environ["JOURNAL_STREAM"] == f"{status.st_dev}:{status.st_ino}"
-
-
-def with_priority(text: str, level: int) -> str:
-    """Prefix each line of the text with the priority."""
-    return re.sub("^", f"<{level}>", text, flags=re.MULTILINE)

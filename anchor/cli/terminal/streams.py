@@ -1,4 +1,11 @@
-"""Opens the inputs and outputs of subcommands: files, pipes, devices, or ``-`` for stdio."""
+"""Opens the inputs and outputs of subcommands: files, pipes, devices, or ``-`` for stdio.
+
+:func:`guarded_stdout` replaces ``sys.stdout``, so two rules hold however a command prints:
+
+1. A terminal receives no control characters except newlines and tabs, because it would execute
+   them. Files and pipes receive the exact bytes.
+2. A failed write raises :class:`OutputError`, or ``BrokenPipeError`` if the reader has left.
+"""
 
 from __future__ import annotations
 
@@ -98,16 +105,6 @@ def looks_like_prefix(name: str) -> bool:
     """Return whether an output file's name ends like a prefix, a pattern or a directory."""
     last = name.rpartition("/")[2]
     return last in {"", ".", ".."} or last.endswith(("*", ":"))
-
-
-# --------------------------------------------------------------------- stdout
-# Standard output for the commands that print results.
-#
-# :func:`guarded_stdout` replaces ``sys.stdout``, so two rules hold however a command prints:
-#
-# 1. A terminal receives no control characters except newlines and tabs, because it would execute
-#    them. Files and pipes receive the exact bytes.
-# 2. A failed write raises :class:`OutputError`, or ``BrokenPipeError`` if the reader has left.
 
 
 class OutputError(Exception):

@@ -115,9 +115,6 @@ def _fail_with_conflicts(
     return fail(wording.subject, reason, PRECONDITION_FAILED)
 
 
-# --------------------------------------------------------------------- report
-# What ``undo`` and ``revert`` print: the preview, the conflicts and the result.
-
 MAX_PREVIEWED_KEYS = 20
 MAX_NAMED_CONFLICTS = 100
 

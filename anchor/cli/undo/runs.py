@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.cli.remote.history import command_line, uses_token_variable
+from anchor.cli.remote.shell_commands import command_line, uses_token_variable
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError
 from anchor.client import ClientError, Refused

@@ -1,4 +1,7 @@
-"""Writes the pending steps of a plan, and stops at the first conflict."""
+"""Writes the pending steps of a plan, and stops at the first conflict.
+
+The steps are split into transactions within a node's limits, and sent to ``POST /txn``.
+"""
 
 from __future__ import annotations
 
@@ -199,9 +202,6 @@ class Writer:
                 self._checker.add_conflict(step)
         return self._checker.has_conflicts()
 
-
-# --------------------------------------------------------------------- batches
-# Splits steps into transactions within a node's limits, and encodes them for ``POST /txn``.
 
 if TYPE_CHECKING:
     Json = Mapping[str, object]

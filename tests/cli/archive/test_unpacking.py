@@ -8,7 +8,7 @@ import pytest
 
 from anchor.backup.file_format import MAGIC
 from anchor.backup.locations import age
-from anchor.cli.archive import backup_file
+from anchor.cli.archive import unpacking
 from anchor.cli.archive.backup_file import open_backup
 from anchor.storage import StorageError
 from tests.backup.locations.keys import new_identity
@@ -46,7 +46,7 @@ def test_content_is_read_from_a_file_from_s3_and_when_encrypted(tmp_path, mock_s
 def test_size_is_limited_and_damage_is_named(tmp_path, monkeypatch, pack):
     with pytest.raises(StorageError, match="cannot be unpacked"):
         read(tmp_path, pack(CONTENT)[:-30])
-    monkeypatch.setattr(backup_file, "MAX_UNPACKED_BYTES", 2 << 20)
+    monkeypatch.setattr(unpacking, "MAX_UNPACKED_BYTES", 2 << 20)
     with pytest.raises(StorageError, match=r"unpacks to more than 2\.0 MiB"):
         read(tmp_path, pack(CONTENT))
     assert len(read(tmp_path, pack(bytes(3 << 20)))) == 1 << 20  # enough to reject it

@@ -4,7 +4,8 @@ import random
 
 import pytest
 
-from anchor.cli.commands.changes.history import hunks, value_lines
+from anchor.cli.commands.changes.diff_view import value_lines
+from anchor.cli.commands.changes.line_diff import hunks
 from anchor.client import Entry
 from anchor.reports.lines import Style
 

@@ -11,7 +11,7 @@ import pytest
 from anchor.cli.commands.changes.undo import parse_revisions
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
-from anchor.cli.undo.plan import describe_values
+from anchor.cli.undo.excerpts import describe_values
 from anchor.client import Key
 from tests.cli.processes import COMMAND, environment, run
 from tests.cli.undo.keys import agreeing_after, at_batch, newest, state

@@ -22,7 +22,7 @@ from anchor.cli.options.options import (
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.parse.subcommands import SUBCOMMANDS
-from anchor.cli.serve import systemd
+from anchor.cli.serve import settings_file
 from anchor.conventions.text import printable
 from anchor.settings import split_address
 from tests.fuzzing.target import Target, kind_of, require
@@ -30,7 +30,7 @@ from tests.fuzzing.target import Target, kind_of, require
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.serve.systemd import Setting
+    from anchor.cli.serve.settings_file import Setting
     from anchor.settings import Settings
 
 OPTIONS = [
@@ -129,16 +129,16 @@ def _is_line(text: str) -> bool:
 def _check_file(text: str, changes: Mapping[str, Setting]) -> None:
     """Check that editing a file applies the changes and keeps all other settings."""
     try:
-        before = systemd.parse_settings(text)
+        before = settings_file.parse_settings(text)
     except ValueError:  # ``install`` reports an invalid file earlier
         return
-    after = systemd.apply_changes(text, changes)
+    after = settings_file.apply_changes(text, changes)
     require(
-        systemd.parse_settings(after) == {**before, **changes},
+        settings_file.parse_settings(after) == {**before, **changes},
         "wrong settings after the edit",
         after,
     )
-    systemd.differences(text, after)
+    settings_file.differences(text, after)
 
 
 @contextmanager

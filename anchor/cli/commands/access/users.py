@@ -12,7 +12,8 @@ from urllib.parse import quote
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.terminal.errors import INFO, fail, print_error, print_line
+from anchor.cli.terminal.errors import fail, print_error, print_line
+from anchor.cli.terminal.journald import INFO
 from anchor.cli.terminal.output import ERROR, OK, USAGE, print_ok, table, write, write_json
 from anchor.cli.terminal.streams import OutputError
 from anchor.client import Client, Refused

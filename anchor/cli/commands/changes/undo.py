@@ -21,11 +21,11 @@ from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.history import (
     ARCHIVE_OPTIONS,
     archive_in,
-    arguments_for,
     history_errors,
     point_option,
     prefix_of,
 )
+from anchor.cli.remote.shell_commands import arguments_for
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR
 from anchor.cli.terminal.progress import Progress

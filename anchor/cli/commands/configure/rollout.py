@@ -10,7 +10,8 @@ from anchor.cli.options import value_types
 from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand, check_name
-from anchor.cli.remote.history import arguments_for, note_restriction
+from anchor.cli.remote.history import note_restriction
+from anchor.cli.remote.shell_commands import arguments_for
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
 from anchor.cli.undo.dialog import show_origin
@@ -114,9 +115,6 @@ def _write_table(rows: Sequence[Mapping[str, object]]) -> None:
     if rows:
         headings = [name.upper() for name in rows[0]]
         write(os.fsencode(table(headings, [[*row.values()] for row in rows])))
-
-
-# --- Explanations ---
 
 
 def _some_of(hosts: Sequence[str]) -> str:

@@ -17,7 +17,8 @@ from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
 from anchor.cli.parse.subcommands import Subcommand, check_name
-from anchor.cli.terminal.errors import INFO, fail, print_error, print_line
+from anchor.cli.terminal.errors import fail, print_error, print_line
+from anchor.cli.terminal.journald import INFO
 from anchor.cli.terminal.output import ERROR, USAGE
 from anchor.client.clock import clock
 from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER, REPEAT_WARNING_SECONDS

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.options.options import SETTINGS_FILE
-from anchor.cli.serve import preflight, systemd
+from anchor.cli.serve import preflight, settings_file, systemd
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.serve.systemd import (
     CERTIFICATE_DIRECTORY,
@@ -48,7 +48,7 @@ def check_path(flag: str, path: Path) -> None:
 
 def _installed_backup_directory() -> Path | None:
     try:
-        return Path(str(systemd.parse_settings(SETTINGS_FILE.read_text())["backup-to"]))
+        return Path(str(settings_file.parse_settings(SETTINGS_FILE.read_text())["backup-to"]))
     except (OSError, ValueError, KeyError):
         return None
 
@@ -78,7 +78,7 @@ def check_data_directory(directory: Path) -> None:
     if any(_names_in(directory)):
         raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
     with suppress(OSError, ValueError):
-        installed = systemd.parse_settings(SETTINGS_FILE.read_text())
+        installed = settings_file.parse_settings(SETTINGS_FILE.read_text())
         before = Path(str(installed.get("dir", DATA_DIRECTORY)))
         if (before / LOCK_FILE).exists():
             raise StartError(

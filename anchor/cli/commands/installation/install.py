@@ -32,7 +32,7 @@ from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import Sources, merge_sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
-from anchor.cli.serve import preflight, systemd
+from anchor.cli.serve import aws_file, preflight, settings_file, systemd
 from anchor.cli.serve.preflight import StartError
 from anchor.cli.serve.systemd import (
     AWS_FILE,
@@ -44,9 +44,8 @@ from anchor.cli.serve.systemd import (
     PROGRAM,
     REPLACE_FILE,
     UNIT,
-    quoted_program,
-    unit,
 )
+from anchor.cli.serve.unit_file import mounts_target, quoted_program, unit
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import LOCK_FILE, S3_SCHEME, Settings
@@ -54,7 +53,7 @@ from anchor.settings import LOCK_FILE, S3_SCHEME, Settings
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping, Sequence
 
-    from anchor.cli.serve.systemd import Setting
+    from anchor.cli.serve.settings_file import Setting
 
 _UNSUPPORTED_FLAGS = {
     "--cluster": "is for local testing; a service runs one node",
@@ -169,8 +168,8 @@ def _write_files(plan: RunInstall, program: Path, files: FileChanges) -> Generat
     if plan.secure is not None and _copy_certificates(plan.secure, files):
         yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
     settings, installed = plan.settings, _read_text(SETTINGS_FILE)
-    before = systemd.HEADER if plan.file is None else _read_text(plan.file)
-    after = systemd.apply_changes(before, plan.changes)
+    before = settings_file.HEADER if plan.file is None else _read_text(plan.file)
+    after = settings_file.apply_changes(before, plan.changes)
     python = map(quoted_program, systemd.interpreter())
     command = " ".join((*python, f"{PROGRAM} --config {SETTINGS_FILE}"))
     shared = directories.external(settings.backup_to, preflight.witness_directory(settings))
@@ -185,7 +184,7 @@ def _write_files(plan: RunInstall, program: Path, files: FileChanges) -> Generat
     if variables and files.write(AWS_FILE, variables.encode(errors="surrogateescape"), 0o600):
         has_changed = True
         yield f"wrote {AWS_FILE}"
-    if shared and files.write(MOUNTS_TARGET, systemd.mounts_target(shared).encode(), 0o644):
+    if shared and files.write(MOUNTS_TARGET, mounts_target(shared).encode(), 0o644):
         yield f"wrote {MOUNTS_TARGET}"
     for path, content, mode in (
         (PROGRAM, program.read_bytes(), 0o755),
@@ -196,7 +195,7 @@ def _write_files(plan: RunInstall, program: Path, files: FileChanges) -> Generat
             has_changed = True
             yield f"wrote {path}"
     if installed:
-        yield from (f"  {line}" for line in systemd.differences(installed, after))
+        yield from (f"  {line}" for line in settings_file.differences(installed, after))
     return has_changed
 
 
@@ -220,7 +219,7 @@ def _aws_text(settings: Settings) -> str:
     """Return the new content of the file with the variables for S3, or "" if S3 is not used."""
     if not (isinstance(settings.backup_to, str) or settings.witness.startswith(S3_SCHEME)):
         return ""
-    return systemd.updated(_read_text(AWS_FILE), os.environ)
+    return aws_file.updated(_read_text(AWS_FILE), os.environ)
 
 
 def _check(plan: RunInstall) -> None:
@@ -229,7 +228,7 @@ def _check(plan: RunInstall) -> None:
     preflight.load_credentials(settings)
     preflight.check_witness_files(settings)
     try:
-        preflight.check_s3_variables(settings, systemd.variables_in(_aws_text(settings)))
+        preflight.check_s3_variables(settings, aws_file.variables_in(_aws_text(settings)))
     except StartError as error:
         hint = f"Put the variables in {AWS_FILE}, or pass them with sudo --preserve-env"
         raise StartError(f"{error}. {hint}") from None
@@ -254,7 +253,7 @@ def _external_tls_files(plan: RunInstall) -> list[Path]:
     paths = [path for path in (credentials.paths if credentials else ()) if path not in copied]
     witness_files = WitnessCredentials.from_settings(plan.settings).files.values()
     paths += map(Path, filter(None, witness_files))
-    ca_bundle = systemd.variables_in(_aws_text(plan.settings)).get(systemd.CA_VARIABLE)
+    ca_bundle = aws_file.variables_in(_aws_text(plan.settings)).get(aws_file.CA_VARIABLE)
     return [*paths, Path(ca_bundle)] if ca_bundle else paths
 
 

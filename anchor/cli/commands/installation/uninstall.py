@@ -11,7 +11,7 @@ from pathlib import Path
 from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, inapplicable
-from anchor.cli.serve import systemd
+from anchor.cli.serve import settings_file, systemd
 from anchor.cli.serve.systemd import (
     AWS_FILE,
     CACHE,
@@ -40,7 +40,7 @@ def run(_plan: RunUninstall) -> int:
         return 0
     settings = {}
     with suppress(OSError, ValueError):
-        settings = systemd.parse_settings(SETTINGS_FILE.read_text())
+        settings = settings_file.parse_settings(SETTINGS_FILE.read_text())
     _remove_service()
     data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
     shared = [Path(str(settings[name])) for name in ("backup-to", "witness") if name in settings]

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.options import value_types
 from anchor.cli.options.options import DRY_RUN_SWITCH, OWN, Option
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.remote.history import write_lines
 from anchor.cli.remote.routes import await_lookup, reading
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR, OK, write_json
+from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.progress import StatusLine, progress_bar
 from anchor.client import ClientError, Refused
 from anchor.client.clock import clock

@@ -20,7 +20,7 @@ from anchor.cli.options.loader import unknown_variables
 from anchor.cli.options.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_CONFIG_OPTION
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS, Plan, RunCluster, RunDashboard, RunNode
 from anchor.cli.parse.client_commands import node_flag_errors
-from anchor.cli.parse.parser import dashboard_plan
+from anchor.cli.parse.dashboard import dashboard_plan
 from anchor.cli.parse.sources import client_sources, credential_variables
 from anchor.cli.parse.subcommands import LOCAL_SUBCOMMANDS, CommandLine, LocalSubcommand, Syntax
 from anchor.cli.serve.children import Child

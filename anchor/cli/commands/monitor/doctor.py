@@ -1,4 +1,7 @@
-"""The ``doctor`` subcommand: prints the findings of ``GET /doctor``, and writes a bundle."""
+"""The ``doctor`` subcommand: prints the findings of ``GET /doctor``, and writes a bundle.
+
+It gets the findings from the node that sees most of the cluster, or explains why none responds.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +16,11 @@ from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 from anchor.cli.parse.launch import command_for
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.remote.history import credential_flags, write_lines
 from anchor.cli.remote.routes import fetch_from, reading
+from anchor.cli.remote.shell_commands import credential_flags
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, write_json
+from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.streams import is_standard_output
 from anchor.client import ClientError, Refused, Unreachable
 from anchor.client.core.responses import UPGRADING, json_object
@@ -54,9 +58,6 @@ def run(client: Client, plan: RunSubcommand) -> int:
         print_note(f"Wrote the support bundle to {target}{note}.")
     return ERROR if has_failed else OK
 
-
-# --------------------------------------------------------------------- consultation
-# Gets the findings from the node that sees most of the cluster, or explains why none responds.
 
 Document = dict[str, Any]
 

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
-from anchor.cli.remote.history import write_lines
 from anchor.cli.remote.routes import fetch, reading
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.output import OK, write_json
+from anchor.cli.terminal.printer import write_lines
 from anchor.reports.du import is_flat, usage_lines
 
 if TYPE_CHECKING:

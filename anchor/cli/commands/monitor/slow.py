@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.remote.history import write_lines
 from anchor.cli.remote.routes import fetch, reading
 from anchor.cli.terminal import output
+from anchor.cli.terminal.printer import write_lines
 from anchor.reports.slow import describe_missing, summary_lines, table_lines
 
 if TYPE_CHECKING:

@@ -3,6 +3,11 @@
 Each member's status and settings come with the findings. Its metrics and events come from its own
 client port, as does the status of a member that is too old for the checks. A part that cannot be
 read is listed in the manifest, because a broken cluster is when a bundle is needed.
+
+The routes that a bundle reads return no values and no credentials by design. Three kinds of text
+come from outside, though: the output of ``--backup-then``, the request bodies in the audit log,
+and names, in which a client may have put a secret by mistake. The first two are removed entirely.
+In the third, everything that looks like a secret is.
 """
 
 from __future__ import annotations
@@ -145,14 +150,6 @@ def _directory_of(member_id: str) -> str:
     """Return a member's directory. An ID such as ``..`` must not lead out of the archive."""
     return f"members/{member_id if _SAFE_NAME.fullmatch(member_id) else member_id.encode().hex()}"
 
-
-# --------------------------------------------------------------------- redaction
-# Removes secrets from the documents of a support bundle.
-#
-# The routes that a bundle reads return no values and no credentials by design. Three kinds of text
-# come from outside, though: the output of ``--backup-then``, the request bodies in the audit log,
-# and names, in which a client may have put a secret by mistake. The first two are removed entirely.
-# In the third, everything that looks like a secret is.
 
 _HIDDEN = "***"
 _SECRETS = re.compile(

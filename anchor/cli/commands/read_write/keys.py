@@ -26,7 +26,6 @@ from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.history import (
     AT_OPTION,
     REVISION_OPTION,
-    arguments_for,
     await_history,
     history_errors,
     list_pages,
@@ -34,6 +33,7 @@ from anchor.cli.remote.history import (
     revision_of,
 )
 from anchor.cli.remote.routes import reading
+from anchor.cli.remote.shell_commands import arguments_for
 from anchor.cli.terminal.errors import fail, print_error, print_note
 from anchor.cli.terminal.output import (
     ERROR,

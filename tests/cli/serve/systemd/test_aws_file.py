@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.cli.serve.systemd import updated, variables_in
+from anchor.cli.serve.aws_file import updated, variables_in
 
 
 def test_only_aws_variables_are_stored_and_special_characters_survive():

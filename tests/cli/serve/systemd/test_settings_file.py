@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.serve.systemd import apply_changes, differences, parse_settings
+from anchor.cli.serve.settings_file import apply_changes, differences, parse_settings
 
 if TYPE_CHECKING:
-    from anchor.cli.serve.systemd import Setting
+    from anchor.cli.serve.settings_file import Setting
 
 FILE = """\
 # of the hall below

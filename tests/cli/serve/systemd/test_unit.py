@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from anchor.cli.serve.systemd import mounts_target, quoted, quoted_program, unit
+from anchor.cli.serve.unit_file import mounts_target, quoted, quoted_program, unit
 
 EXAMPLE = Path(__file__).parents[4] / "examples" / "anchor.service"
 
