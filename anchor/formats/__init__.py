@@ -1,10 +1,10 @@
-"""File formats. ``readers`` turns a file into keys, and ``writers`` turns keys into a file.
+"""File formats: converts files to keys, and keys to files.
 
-Those two choose among the modules below. A format's module has its reader and any writer.
+:mod:`anchor.importer` chooses the reader for a file, and ``writers`` chooses the writer. A format's
+module has its reader and any writer.
 
 =================  =============================================================================
 ``json_exports``   JSON lines, arrays and multi-line objects; the exports of Consul and etcd
-``etcd_snapshot``  etcd's database
 ``csv_table``      a table with the columns ``key`` and ``value``
 ``env_file``       ``NAME=value``
 ``properties``     Java's ``.properties``

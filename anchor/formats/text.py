@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from anchor.api.kv.format_hints import is_utf_16
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -207,3 +206,11 @@ def sections_error(line: str, number: int) -> ImportFormatError:
         f"line {number}: the section [{section}] could be TOML or INI, which read quotes "
         "differently; pass --format toml or --format ini, and --flatten"
     )
+
+
+def is_utf_16(text: bytes) -> bool:
+    """Return whether the text looks like UTF-16, which Windows editors call "Unicode"."""
+    if text.startswith((b"\xff\xfe", b"\xfe\xff")):
+        return True
+    # Without a BOM: one byte of most characters is zero, but never two bytes in a row.
+    return 0 < len(text) <= 4 * text.count(b"\0") and b"\0\0" not in text

@@ -1,1 +1,1 @@
-"""Tests of anchor.formats."""
+"""Tests of anchor.formats and anchor.importer."""

@@ -16,8 +16,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot import bbolt, reader
-from anchor.formats.readers import ImportSource, read_source
 from anchor.formats.text import ImportFormatError
+from anchor.importer.readers import ImportSource, read_source
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply, problem
 from tests.debian import require_packages

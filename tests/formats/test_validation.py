@@ -3,7 +3,7 @@
 import pytest
 
 from anchor.formats.text import ImportFormatError
-from anchor.formats.validation import validate
+from anchor.importer.validation import validate
 
 
 @pytest.mark.parametrize("line", [b"A=1", b"a,1", b'"Key" : "a"', b'{"kvs": []}'])

@@ -9,6 +9,8 @@ import json
 import re
 from typing import Self
 
+from anchor.formats.text import is_utf_16
+
 
 class ImportHint(str):
     """A hint for a format that ``import`` reads. ``finding`` is the part that names the format."""
@@ -85,14 +87,6 @@ def hint_for_text(line: bytes) -> str:
     if len(text) > 2 * _END_CHARACTERS:  # The patterns take 200 bytes of memory per character.
         text = text[:_END_CHARACTERS] + text[-_END_CHARACTERS:]
     return next((hint for pattern, hint in _HINTS if re.match(pattern, text)), "")
-
-
-def is_utf_16(text: bytes) -> bool:
-    """Return whether the text looks like UTF-16, which Windows editors call "Unicode"."""
-    if text.startswith((b"\xff\xfe", b"\xfe\xff")):
-        return True
-    # Without a BOM: one byte of most characters is zero, but never two bytes in a row.
-    return 0 < len(text) <= 4 * text.count(b"\0") and b"\0\0" not in text
 
 
 def hint_for_fields(fields: dict[str, object], known: set[str]) -> str:

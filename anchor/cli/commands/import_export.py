@@ -64,9 +64,9 @@ from anchor.conventions.text import counted, printable
 from anchor.delivery.files import render, write_files
 from anchor.delivery.target import DeliveryError
 from anchor.formats.json_exports import read_export
-from anchor.formats.readers import FORMATS, ImportSource, read_directory, read_source, read_typed
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import typed_hint
+from anchor.importer.readers import FORMATS, ImportSource, read_directory, read_source, read_typed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -212,7 +212,7 @@ def _validated_source(
 def _validate(
     client: Client, read: Callable[[], ImportSource], size_bytes: int | None
 ) -> ImportSource:
-    from anchor.formats.validation import validate  # noqa: PLC0415 - imports the node's parser
+    from anchor.importer.validation import validate  # noqa: PLC0415 - imports the node's parser
 
     try:
         content = read()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-from anchor.api.kv.format_hints import OLD_MAC, is_utf_16
+from anchor.api.kv.format_hints import OLD_MAC
+from anchor.formats.text import is_utf_16
 
 _UTF_16 = "the file is UTF-16; save it as UTF-8"
 _JSON = 'the file is JSON; write one setting per line, such as id = "node1"'

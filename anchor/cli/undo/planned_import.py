@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Entry
-    from anchor.formats.readers import ImportSource
+    from anchor.importer.readers import ImportSource
 
 _MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.
 
