@@ -203,7 +203,7 @@ class GatewayHandler:
         """Serve a call that waits for as long as its client does. It counts as a watch."""
         bodies, connection = [_body_of(req)], req.env.get(CONNECTION)  # dropped once parsed
         if connection is not None:
-            connection.release_body()  # the service limits the memory of waiting calls
+            connection.reservations.release_body()  # the service limits the memory of waiting calls
         with self._watch_limit.slot():
             response = run_while_connected(
                 connection and connection.sock, lambda: self._unary.handle(call, bodies.pop)

@@ -206,7 +206,7 @@ _CHUNK_BYTES = 32 << 10
 def try_reserve(connection: Connection, size: int) -> bool:
     """Reserve memory for a large response if there is any, and let other requests run."""
     try:
-        connection.reserve_response(size)
+        connection.reservations.reserve_response(size)
     except Problem:
         return False
     yield_fairly()
@@ -228,7 +228,7 @@ def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
         resp.data = None
         for name in resp.headers.keys() - earlier_headers.keys():
             resp.delete_header(name)
-        connection.reserve_response(size, wait=True)
+        connection.reservations.reserve_response(size, wait=True)
         yield_fairly()
         req.env[RERUN] = True
         responder(req, resp, **params)
@@ -240,12 +240,12 @@ def charge_body(body: list[bytes], connection: Connection) -> Iterable[bytes]:
     """Return a body for the server to send. The caller releases the connection's reservation."""
     size = sum(map(len, body))
     if size <= SMALL_BYTES:
-        connection.release_response()
+        connection.reservations.release_response()
         return body
-    if not connection.reserved_bytes:
+    if not connection.reservations.response_bytes:
         connection.deadline = NEVER
         try:
-            connection.reserve_response(size, wait=True)
+            connection.reservations.reserve_response(size, wait=True)
         except Problem:  # An error response would claim that a write had no effect.
             raise ConnectionAbortedError from None
     connection.set_send_deadline(size)
@@ -256,5 +256,5 @@ def _chunks(body: list[bytes], connection: Connection) -> Iterator[bytes]:
     """Yield the body in chunks, so that the connection can detect a stalled client."""
     for part in body:
         for start in range(0, len(part), _CHUNK_BYTES):
-            connection.last_sent_at = connection.connections.now
+            connection.reservations.last_sent_at = connection.connections.now
             yield part[start : start + _CHUNK_BYTES]

@@ -18,6 +18,7 @@ from gevent.hub import Waiter
 from anchor.api.http.responses import Problem
 from anchor.api.net.connection_context import SWEEP_SECONDS
 from anchor.api.net.peer_state import has_given_up, is_reset
+from anchor.api.net.reservations import Reservations
 from anchor.conventions.client_limits import client_name
 from anchor.event_loop.request_trace import Sending
 
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
 
     from anchor.api.http.responses import Response
     from anchor.api.net.connection_context import ConnectionContext
-    from anchor.event_loop.budget import Budget
     from anchor.event_loop.request_trace import Trace
     from anchor.security.tls import TlsStream
 
@@ -67,6 +67,43 @@ IDLE, IN_CALLBACK, ON_GREENLET = State  # Looking up a member is slow in Python 
 
 
 @dataclass(slots=True, eq=False, repr=False)
+class Sleeper:
+    """Lets the greenlet of a long request wait for an event, or for its client to disconnect."""
+
+    discarded_input: bool = False  # if so, no further request can be parsed
+    _waiter: Waiter[bool] | None = None
+    _woken: bool = False
+
+    def sleep(self, raw: socket.socket, watcher: Any) -> bool:  # noqa: ANN401 - gevent's I/O watcher
+        """Return True after ``wake``, or False at the end of the socket's input."""
+        while not self._woken:
+            waiter: Waiter[bool] = Waiter()
+            self._waiter = waiter
+            watcher.start(waiter.switch, True)
+            try:
+                readable = waiter.get()
+            finally:
+                watcher.stop()
+                self._waiter = None
+            if readable:
+                try:
+                    if not raw.recv(SMALL_BYTES, socket.MSG_DONTWAIT):
+                        return False
+                except BlockingIOError:
+                    continue
+                self.discarded_input = True
+        self._woken = False
+        return True
+
+    def wake(self) -> None:
+        """End the current ``sleep``, or the next one."""
+        if not self._woken:
+            self._woken = True
+            if self._waiter is not None:
+                get_hub().loop.run_callback(self._waiter.switch, False)
+
+
+@dataclass(slots=True, eq=False, repr=False)
 class Connection:
     """One client connection. It may be ``sending`` a response while its ``state`` is idle."""
 
@@ -75,6 +112,7 @@ class Connection:
     connections: ConnectionContext
     raw: socket.socket = field(init=False)
     is_tls: bool = False
+    reservations: Reservations = field(init=False)
 
     # The client
     host: str = field(init=False)
@@ -88,13 +126,10 @@ class Connection:
     request_count: int = 0
     is_admitted: bool = False  # the event loop has passed it through admission control
     received_at: float = 0.0  # when its latest bytes were read, on the monotonic clock
-    body_bytes: int = 0  # reserved for a large body
-    discarded_input: bool = False  # by ``sleep``, so no further request can be parsed
 
     # Its response
     sending: bool = False
     status: int = 0  # of the greenlet's current request; 0 until it has a response
-    reserved_bytes: int = 0  # reserved for a large response
     large_response: Response | None = None  # that a callback left to the greenlet
     trace: Trace | None = None  # of that response's request so far
     _unsent: bytes = b""  # a response waiting for the next flush
@@ -104,17 +139,16 @@ class Connection:
     # The deadlines, which ``Connections.sweep`` enforces
     deadline: float = NEVER
     awaited: str = "the request"
-    last_sent_at: float = NEVER  # when the client last accepted part of a large response
     expired: bool = False
 
     # The greenlet's wait in ``recv_next`` or ``sleep``
     _readable: Any = None
     _handler: Callable[[Connection, bytes], bool] | None = None
     _reader: greenlet | None = None
-    _sleeper: Waiter[bool] | None = None
-    _woken: bool = False
+    sleeper: Sleeper = field(default_factory=Sleeper)
 
     def __post_init__(self) -> None:
+        self.reservations = Reservations(self.connections)
         self.host = _host_of(self.address)
         self.client = client_name(None, self.host)
         # gevent's socket blocks, which the event loop must not; the underlying one does not.
@@ -259,31 +293,11 @@ class Connection:
         hub = get_hub()
         if self._readable is None:
             self._readable = hub.loop.io(self.sock.fileno(), _READ)
-        while not self._woken:
-            sleeper: Waiter[bool] = Waiter()
-            self._sleeper = sleeper
-            self._readable.start(sleeper.switch, True)
-            try:
-                readable = sleeper.get()
-            finally:
-                self._readable.stop()
-                self._sleeper = None
-            if readable:
-                try:
-                    if not self.raw.recv(SMALL_BYTES, socket.MSG_DONTWAIT):
-                        return False
-                except BlockingIOError:
-                    continue
-                self.discarded_input = True
-        self._woken = False
-        return True
+        return self.sleeper.sleep(self.raw, self._readable)
 
     def wake(self) -> None:
         """End the current ``sleep``, or the next one."""
-        if not self._woken:
-            self._woken = True
-            if self._sleeper is not None:
-                get_hub().loop.run_callback(self._sleeper.switch, False)
+        self.sleeper.wake()
 
     def set_timeout(self, seconds: float) -> None:
         """Set the deadline to this many seconds from now."""
@@ -307,29 +321,7 @@ class Connection:
         """Wait for memory for a request body of this size; raises Problem."""
         if size > SMALL_BYTES:
             self.deadline = NEVER
-            _reserve(self.connections.request_budget, size, self.connections.limits.request_timeout)
-            self.body_bytes = size
-
-    def release_body(self) -> None:
-        """Release the memory reserved for the request body."""
-        if self.body_bytes:
-            self.connections.request_budget.release(self.body_bytes)
-            self.body_bytes = 0
-
-    def reserve_response(self, size: int, *, wait: bool = False) -> None:
-        """Reserve memory for the large response that is sent next.
-
-        Raises a Problem if the budget is exhausted: at once, or with ``wait`` after a timeout.
-        """
-        timeout_seconds = self.connections.limits.send_timeout if wait else 0.0
-        _reserve(self.connections.response_budget, size, timeout_seconds)
-        self.reserved_bytes = size
-
-    def release_response(self) -> None:
-        """Return what ``reserve_response`` reserved, if anything."""
-        size, self.reserved_bytes, self.last_sent_at = self.reserved_bytes, 0, NEVER
-        if size:
-            self.connections.response_budget.release(size)
+            self.reservations.reserve_body(size)
 
     def send(self, payload: bytes) -> None:
         """Send a whole response. Raises Problem, with nothing sent, if the budget is exhausted."""
@@ -341,18 +333,18 @@ class Connection:
                     self._send(payload[sent:])
             self.deadline = NEVER
             return
-        if not self.reserved_bytes:
-            self.reserve_response(size)
+        if not self.reservations.response_bytes:
+            self.reservations.reserve_response(size)
         try:
             self.set_send_deadline(size)
             unsent = memoryview(payload)
             with Sending():
                 while unsent:
-                    self.last_sent_at = self.connections.now
+                    self.reservations.last_sent_at = self.connections.now
                     unsent = unsent[self.sock.send(unsent) :]
             self.deadline = NEVER
         finally:
-            self.release_response()
+            self.reservations.release_response()
 
     def send_now(self, payload: bytes | memoryview) -> int:
         """Send without blocking and return the number of bytes sent. Never raises."""
@@ -468,9 +460,3 @@ class Connection:
                     gevent.sleep(SWEEP_SECONDS)
                 # Yield, or a client that keeps sending would starve even the sweeper.
                 gevent.sleep(LINGER_PAUSE_SECONDS)
-
-
-def _reserve(budget: Budget, size: int, timeout_seconds: float) -> None:
-    if not budget.reserve(size, timeout_seconds):
-        detail = "too many large values are in flight on this node"
-        raise Problem(503, "overloaded", detail, retryable=True)

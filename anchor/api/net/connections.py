@@ -118,8 +118,8 @@ class Connections(ConnectionContext):
 
     def discard(self, connection: Connection) -> None:
         self._remove(connection)
-        connection.release_body()
-        connection.release_response()
+        connection.reservations.release_body()
+        connection.reservations.release_response()
 
     def any_serving(self) -> bool:
         """Return whether any connection has a request or response in progress."""
@@ -137,7 +137,7 @@ class Connections(ConnectionContext):
         self._expire(self._crowding())
         if self.response_budget.waiting:
             stalled = self.now - STALLED_SECONDS
-            self._expire([each for each in self._open if each.last_sent_at <= stalled])
+            self._expire([each for each in self._open if each.reservations.last_sent_at <= stalled])
 
     def _crowding(self) -> list[Connection]:
         """Return the idle connections to close early: those of large clients, if that suffices."""

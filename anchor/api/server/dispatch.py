@@ -341,8 +341,8 @@ class Dispatcher:
             self._accounting.count_keep_alive(connection, end, response)
         else:
             self._accounting.count_key(connection, buffer, end, response)
-        if connection.body_bytes:
-            connection.release_body()
+        if connection.reservations.body_bytes:
+            connection.reservations.release_body()
         close = close or len(buffer) < end or not self._worker.alive
         if isinstance(response, StreamedResponse):
             self._stream(connection, response, close=close)
@@ -392,7 +392,7 @@ class Dispatcher:
     ) -> Response:
         """Wait until there is memory for a response of about this size, and then read it."""
         try:
-            connection.reserve_response(size, wait=True)
+            connection.reservations.reserve_response(size, wait=True)
         except Problem as problem:
             return self._key_values.error_response(problem, is_read=True)
         yield_fairly()
@@ -403,7 +403,7 @@ class Dispatcher:
             return response
         finally:
             if not is_large:
-                connection.release_response()
+                connection.reservations.release_response()
 
     def _stream(self, connection: Connection, response: StreamedResponse, *, close: bool) -> None:
         """Send a response in chunks, as fast as the client reads them. Raises OSError."""

@@ -106,8 +106,8 @@ class GunicornFallback:
             if request.body.sending_since and (trace := current_trace.get()) is not None:
                 trace.sending += monotonic() - request.body.sending_since
             request.body.release()
-            connection.release_body()
-            connection.release_response()
+            connection.reservations.release_body()
+            connection.reservations.release_response()
         connection.deadline = NEVER
         rest: bytes = parser.unreader.buf.getvalue()
         if request.body.stream is None:
@@ -132,7 +132,7 @@ class GunicornFallback:
             stream.close()
         if not is_complete:
             return False
-        if close or connection.discarded_input or not self._worker.alive:
+        if close or connection.sleeper.discarded_input or not self._worker.alive:
             connection.linger()
             return False
         return True

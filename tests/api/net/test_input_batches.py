@@ -57,8 +57,8 @@ def test_input_during_a_stream_is_recorded_as_discarded():
     with client, closing(connection):
         connection.wake()
         assert connection.sleep()
-        assert not connection.discarded_input
+        assert not connection.sleeper.discarded_input
         client.sendall(b"POST /v3/kv/put")
         client.shutdown(socket.SHUT_WR)
         assert not connection.sleep()
-        assert connection.discarded_input
+        assert connection.sleeper.discarded_input
