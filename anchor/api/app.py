@@ -256,10 +256,6 @@ class ErrorHandler:
         error.__traceback__ = error.__context__ = error.__cause__ = None
 
 
-# --------------------------------------------------------------------- message
-# The ``X-Message`` header of the requests that Falcon serves.
-
-
 class MessageHeader:
     """Middleware that attaches the request's message to its writes, or rejects an invalid one."""
 

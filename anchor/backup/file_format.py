@@ -159,9 +159,6 @@ class _Framing:
         return chunk
 
 
-# --------------------------------------------------------------------- reader
-# Reads a backup file and verifies its checksums.
-
 _NOT_A_BACKUP = "is not an anchor backup or an etcd snapshot"
 _BAD_CHECKSUM = "is damaged: checksum mismatch near byte {}"
 

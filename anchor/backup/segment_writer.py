@@ -1,4 +1,4 @@
-"""Writes segments and gap records to a location."""
+"""Writes segments and gap records to a location, and keeps the lists of their checksums."""
 
 from __future__ import annotations
 
@@ -144,7 +144,6 @@ def _split_at_backward_jumps(entries: Sequence[Entry]) -> Iterator[_Run]:
     yield _Run(entries[start:], earliest_us, latest_us)
 
 
-# --------------------------------------------------------------------- checksums
 # The checksums of encrypted objects, with which a node can check them without the key.
 #
 # ``checksums/TIMELINE/INDEX-RANDOM.sha256`` has the format of ``sha256sum``. It covers objects that

@@ -1,4 +1,4 @@
-"""The format of a segment, which holds consecutive committed log entries, and of a gap record.
+"""The format and names of segments, which hold consecutive committed entries, and gap records.
 
 ========  ======================================================================================
 preamble  8 bytes ``89 "ancseg" 0a``, 2 bytes segment format, 4 bytes length of the header
@@ -178,7 +178,6 @@ class GapRecord:
             raise ValueError(f"not a gap record: {error!r}") from None
 
 
-# --------------------------------------------------------------------- segment names
 # The names of segments and gap records, which describe an archive without its key.
 #
 # segments/TIMELINE/000000/123/0000001234567-1234001-r900-1500-t1772357399000-1772357402000.segment

@@ -15,10 +15,6 @@ if TYPE_CHECKING:
     from anchor.node.inspection import Document, Report
 
 
-# --------------------------------------------------------------------- findings
-# The output of the checks.
-
-
 class Result(IntEnum):
     """The outcome of a check, from best to worst."""
 
@@ -67,10 +63,6 @@ def passed(message: str) -> list[Finding]:
 def listed(names: Iterable[str]) -> str:
     """Return ``a``, ``a and b`` or ``a, b and c``. There must be at least one name."""
     return joined(sorted(names))
-
-
-# --------------------------------------------------------------------- cluster
-# The input of the checks: the members' reports, and what follows from them directly.
 
 
 class Cluster:

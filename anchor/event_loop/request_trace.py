@@ -170,9 +170,6 @@ class Sending:
             self._trace.sending += monotonic() - self._began_at
 
 
-# --------------------------------------------------------------------- request context
-# The context of the current request: its client, and greenlets that inherit the context.
-
 _T = TypeVar("_T")
 
 

@@ -229,7 +229,6 @@ def _parse_json(text: str) -> Tree:
     return with_text(json.loads(text, object_pairs_hook=as_mapping, **bare))  # type: ignore[arg-type]
 
 
-# --------------------------------------------------------------------- YAML
 # Builds the tree from the parser's events, so no tag constructs an object and no alias is copied.
 
 _CORE_TAG = re.compile(r"!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq)")
@@ -345,8 +344,6 @@ class _YamlReader:
             merged |= source
         return merged | members
 
-
-# --------------------------------------------------------------------- writers
 
 _MAX_YAML_NAME_BYTES = 1000  # An implicit key has at most 1024 characters (YAML 1.2, 7.4.2).
 

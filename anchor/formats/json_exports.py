@@ -236,7 +236,6 @@ def _encode(element: Json) -> bytes:
     return b"\n" if element is _SKIPPED else json.dumps(element).encode() + b"\n"
 
 
-# --------------------------------------------------------------------- json reader
 # Reads JSON incrementally, so that a file may be larger than memory.
 
 MAX_ELEMENT_CHARACTERS = 32 << 20

@@ -98,9 +98,6 @@ def binary_line(key: bytes, value: bytes) -> bytes:
     return template % (b64encode(key), b64encode(value))
 
 
-# --------------------------------------------------------------------- findings
-# What a conversion reports besides the keys: an error, or findings that the user should know.
-
 MAX_WARNINGS = 10
 
 
@@ -132,9 +129,6 @@ class Findings:
         if warning not in self.warnings and len(self.warnings) < MAX_WARNINGS:
             self.warnings.append(warning)
 
-
-# --------------------------------------------------------------------- other formats
-# Names the format of a file that ``import`` cannot read, and says what to do with it.
 
 SECTION = re.compile(r"""\[\[?[ \t]*(?!(?:true|false|null)\b)([^\W\d][^\]\n]*)\]""")
 

@@ -167,9 +167,6 @@ def parse_trailers(headers: Iterable[tuple[bytes, bytes]]) -> CallFailed | None:
     return CallFailed(status, unquote(fields.get(b"grpc-message", b"").decode("latin-1")))
 
 
-# --------------------------------------------------------------------- grpc status
-# gRPC status codes, and the exception for a failed call.
-
 STOPPING = "stopping"  # the status detail of a server that is shutting down; peers compare it
 TIMED_OUT = "timed out"  # for a call or a connection attempt
 _MAX_DETAIL_LENGTH = 300

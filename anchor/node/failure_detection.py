@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from anchor.transport import Transport
 
 
-# --------------------------------------------------------------------- leader probe
 # Finds out whether a silent leader is gone or merely slow.
 #
 # A follower that misses a heartbeat opens a TCP connection to the leader's peer port. The leader's
@@ -62,7 +61,6 @@ class LeaderProbe:
             self._probed_contact = -1  # a killed process keeps its port while it releases memory
 
 
-# --------------------------------------------------------------------- follower probe
 # Lets a leader with a witness continue at once without a follower whose process has exited.
 #
 # Without one of two voters, nothing commits until the leader has recorded the failure in the

@@ -171,10 +171,6 @@ class WorkLoop:
             self.stop_on_error(error)
 
 
-# --------------------------------------------------------------------- read guard
-# Stops the node when a client's read finds the state unreadable.
-
-
 class ReadGuard:
     """A reusable block that reads the state. A failed disk or a corrupt record calls ``stop``.
 

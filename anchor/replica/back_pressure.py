@@ -113,7 +113,6 @@ class BackPressure:
         self._bulk_resumes_ticks = raft.now_ticks + heartbeats * raft.options.heartbeat_ticks
 
 
-# --------------------------------------------------------------------- step down
 # Ends the leadership of a member whose disk does not respond.
 #
 # Renewals wait for the next leader, so every second without one counts against short leases. A

@@ -147,7 +147,6 @@ class LeaderClock:
         )
 
 
-# --------------------------------------------------------------------- wall clock
 # The Unix time that a leader writes into its entries. It dates the history and nothing else.
 #
 # The time is written as the host reports it. :mod:`anchor.fsm.mvcc.records` deals with its

@@ -26,9 +26,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
 
-# --------------------------------------------------------------------- plan
-# The parameters of a load test, their limits, and the bound on what it may write.
-
 MAX_CLIENTS = 256
 MIN_DURATION_SECONDS, MAX_DURATION_SECONDS = 0.1, 60
 MAX_VALUE_BYTES = 1 << 20
@@ -135,7 +132,6 @@ def _share(room_bytes: int, divisor: int) -> int:
     return 1 << max(0, room_bytes // divisor).bit_length() >> 1
 
 
-# --------------------------------------------------------------------- engine
 # Runs a load test: a phase of writes, a phase of reads, and the cleanup.
 #
 # Each client is a thread, or a greenlet on a node, that sends its next request when it has the
@@ -386,7 +382,6 @@ def _spawn(function: Callable[..., None], *arguments: int) -> threading.Thread:
     return thread
 
 
-# --------------------------------------------------------------------- latencies
 # Collects latencies in bounded memory, and reports their percentiles and histogram.
 
 PERCENTILES = {"p50": 500, "p90": 900, "p99": 990, "p999": 999}

@@ -87,9 +87,6 @@ def signal_group(group: int, number: int) -> bool:
     return True
 
 
-# --------------------------------------------------------------------- the process tree
-
-
 def _read(path: str) -> bytes:
     """Read a file of ``/proc``, which is empty if its process is gone."""
     try:
@@ -227,9 +224,6 @@ def _write(descriptor: int, data: bytes) -> None:
         os.write(descriptor, data)
     except OSError:  # the reader is gone
         pass
-
-
-# --------------------------------------------------------------------- the reaper process
 
 
 def main(  # noqa: PLR0913, PLR0917 - one for each policy of a run

@@ -93,7 +93,6 @@ def covers_node(nodes: frozenset[str], node_id: str) -> bool:
     return node_id in nodes or ANY_NODE in nodes
 
 
-# --------------------------------------------------------------------- default directory
 # The default certificate directory of clients: the last one that ``secure new`` created.
 #
 # The symlink ``~/.config/anchor/secure`` points to it. This works from any working directory, never

@@ -237,7 +237,6 @@ class TlsStream:
             self._flush()
 
 
-# --------------------------------------------------------------------- handshakes
 # Runs TLS handshakes, as a server or as a client.
 #
 # A handshake takes 0.5 ms of CPU time or more. It runs in a small pool of native threads, so that

@@ -266,7 +266,6 @@ def reject(path: Path, reason: str) -> NoReturn:
     raise BadCredentials(f"{path}: {reason}")
 
 
-# --------------------------------------------------------------------- cert chain
 # Preloads the chain of issuers that a node presents with its certificate.
 #
 # Otherwise OpenSSL builds the chain and verifies its signatures in every handshake, which is a

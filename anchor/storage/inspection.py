@@ -170,7 +170,6 @@ def _check_identity(path: Path, identity: Identity, node_id: str) -> None:
         )
 
 
-# --------------------------------------------------------------------- scrub
 # The scrub periodically reads all data, to find bit rot before the data is needed.
 #
 # RocksDB verifies a table block's checksum only when the block is read. A member that serves only a

@@ -22,7 +22,6 @@ DATA_SUFFIXES = (".sst", BLOB_SUFFIX)
 """Tables and blob files. RocksDB never changes them once they are written."""
 
 
-# --------------------------------------------------------------------- record file
 # Parses the framing of RocksDB's write-ahead logs and manifests, without RocksDB.
 #
 # RocksDB accepts a log whose last record was torn by a crash. But it treats any record whose length
@@ -118,7 +117,6 @@ def _check_torn(path: Path, content: bytes, position: int, crc: int) -> None:
         raise CorruptionError(path, f"has a record of a wrong length at byte {position}")
 
 
-# --------------------------------------------------------------------- crc32c
 # CRC-32C (Castagnoli) with RocksDB's masking. Slow: meant for single suspect blocks.
 
 _POLYNOMIAL = 0x82F63B78  # reflected
@@ -162,7 +160,6 @@ def _unmask(masked_crc: int) -> int:
     return ((rotated >> 17) | (rotated << 15)) & 0xFFFFFFFF
 
 
-# --------------------------------------------------------------------- manifest
 # Reads the live data files and the last sequence number from a RocksDB manifest.
 #
 # A manifest is a file of records, each a version edit. An edit consists of numbered fields, some
@@ -321,7 +318,6 @@ def live_logs(database: Path, manifest: Manifest | None) -> list[Path]:
     return sorted((log for log in logs if int(log.stem) >= oldest), key=lambda log: int(log.stem))
 
 
-# --------------------------------------------------------------------- write ahead log
 # Checks that no writes are missing from the write-ahead logs, which RocksDB does not.
 #
 # Each record starts with the sequence number of its first change and its number of changes. The
@@ -355,7 +351,6 @@ def check_write_ahead_logs(database: Path) -> None:
             expected = first + count
 
 
-# --------------------------------------------------------------------- current log
 # Tracks which of RocksDB's write-ahead logs holds the newest writes.
 #
 # RocksDB starts a new log whenever a memtable is full, during or between writes, without notice.
@@ -410,7 +405,6 @@ class CurrentLog:
                 self._size_bytes = os.lseek(self.file, 0, os.SEEK_END)
 
 
-# --------------------------------------------------------------------- unwritten
 # Finds where a power cut may have left part of a write-ahead log or a manifest unwritten.
 #
 # A file system writes the pages of an unsynced file in any order, and may record the new file size

@@ -369,10 +369,6 @@ def metadata_of(state: RocksState) -> SnapshotMetadata:
     return SnapshotMetadata(index, term, configuration, configuration_index)
 
 
-# --------------------------------------------------------------------- staging
-# Stages the files of an incoming snapshot until it is complete and can be published.
-
-
 class SnapshotStaging:
     """Receives the files of ``manifest`` sequentially.
 

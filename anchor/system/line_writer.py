@@ -157,7 +157,6 @@ def _await(lock: LockType, seconds: float) -> None:
         lock.release()
 
 
-# --------------------------------------------------------------------- standard error
 # Replacing ``sys.stderr`` covers the log, and also the tracebacks that Python and gevent print.
 
 

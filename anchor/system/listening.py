@@ -37,9 +37,6 @@ def enable_keepalive(sock: socket.socket, tcp_options: dict[str, int]) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
-# --------------------------------------------------------------------- loopback
-# Recognizes loopback host names and addresses.
-
 _LOCAL_NAMES = {"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"}
 
 

@@ -41,10 +41,6 @@ class TransportDependencies:
     tls: PeerTls | None = None
 
 
-# --------------------------------------------------------------------- handler
-# The callbacks that the node implements for the transport.
-
-
 class TransportHandler(Protocol):
     """The node's callbacks. :mod:`anchor.transport` says when and where each one runs."""
 

@@ -149,7 +149,6 @@ class ForwardResponse:
     ttls_ms: tuple[int, ...] = ()  # for renewals; 0 for an unknown session
 
 
-# --------------------------------------------------------------------- admin requests
 # Admin requests to the leader, other than joins and removals.
 #
 # Operators send them, and so does a member whose address has changed. The class names ``Promote``,

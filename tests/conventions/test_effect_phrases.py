@@ -16,6 +16,7 @@ PACKAGES = (
     "delivery",
     "discovery",
     "formats",
+    "importer",
     "runner",
     "etcd",
     "node",

@@ -1,4 +1,4 @@
-"""Handlers for membership changes and leadership transfer.
+"""Handlers for membership changes, leadership transfer and the witness.
 
 Each POST parses a JSON body, waits for the change, and raises Problem or NodeError on failure.
 """
@@ -135,7 +135,6 @@ def _required_string(fields: dict[str, object], name: str) -> str:
     return text
 
 
-# --------------------------------------------------------------------- witness
 # Handlers for the witness. Each change waits until it is committed.
 
 CHECK_SECONDS = 3.5  # for each member's test write

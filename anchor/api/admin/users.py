@@ -1,4 +1,4 @@
-"""``/users`` and ``/tokens``: manage users, their permissions and their tokens.
+"""``/users``, ``/tokens`` and ``/whoami``: users, their permissions and their tokens.
 
 A token is returned only once, in the response that creates it. The cluster stores its hash, and a
 prefix of that hash is the token's id.
@@ -229,10 +229,6 @@ def _describe_user(accounts: Accounts, name: str) -> dict[str, object]:
     tokens = [describe_token(digest, token) for digest, token in by_age]
     grants = describe_permissions(user.grants)
     return {"name": name, **grants, "roles": [*user.roles], "tokens": tokens}
-
-
-# --------------------------------------------------------------------- whoami
-# ``GET /whoami``: the caller's name and permissions, and whether it has to log in.
 
 
 def describe_caller(authorizer: Authorizer, _req: falcon.Request, resp: falcon.Response) -> None:

@@ -218,7 +218,6 @@ class AuthorizedReads(Reads):
             yield key
 
 
-# --------------------------------------------------------------------- authorized history
 # Limits a listing or a query of the history to the keys that the caller may read.
 #
 # The key ranges are checked or narrowed before the query runs, so its results, their number and its

@@ -8,7 +8,6 @@ from urllib.parse import unquote_to_bytes
 from anchor.api.http.responses import Problem, bad_request
 from anchor.conventions.durations import parse_milliseconds
 
-# --------------------------------------------------------------------- key path
 # Extracts the key from a request target, byte for byte.
 #
 # The raw target from the request line is used, because a router that decodes or normalizes it
@@ -70,9 +69,6 @@ def key_length_error(key: bytes, max_key_bytes: int) -> Problem:
     detail = f"the key has {len(key)} bytes; at most {max_key_bytes} are allowed"
     return Problem(400, "key_too_large", detail)
 
-
-# --------------------------------------------------------------------- query
-# Parses query strings, and the revisions and durations in them.
 
 _REVISION = re.compile(rb"[0-9]{1,19}")
 _MAX_REVISION = 2**63 - 1

@@ -127,7 +127,6 @@ def _encode_page(
     return b"%b%b]}\n" % (_encode({**head, name: []})[:-2].encode(), b",".join(lines))
 
 
-# --------------------------------------------------------------------- cursors
 # The text of ``next`` and ``after``.
 #
 # A cursor has only revisions and a key that the request selects, so it discloses nothing. It grants

@@ -83,7 +83,6 @@ def _describe_queue_entry(store: Store, entry: LockQueueEntry) -> dict[str, obje
     }
 
 
-# --------------------------------------------------------------------- one lock
 # The cost of these routes does not depend on the length of the queue.
 
 

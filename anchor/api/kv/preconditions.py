@@ -133,7 +133,6 @@ def _bad_sequence(detail: str) -> Problem:
     return Problem(400, "bad_sequence", detail)
 
 
-# --------------------------------------------------------------------- etags
 # Parses and matches entity tags (RFC 9110 §8.8.3, §13.1.1, §13.1.2).
 #
 # A key's ETag is the mod_index of its last write. A tag that no key could have is not an error; it

@@ -1,4 +1,4 @@
-"""``GET /kv/{key}?…``: reads a key at a past point, or ``wait``s for it to change."""
+"""``/kv/{key}`` under Falcon, including reads at a past point and ``wait`` for a change."""
 
 from __future__ import annotations
 
@@ -195,10 +195,6 @@ class _ChangeWaiter:
     def cancel(self, error: NodeError) -> None:
         self._error = error
         self._changed.set()
-
-
-# --------------------------------------------------------------------- key route
-# ``/kv/{key}`` for the requests that the fast parser leaves to Falcon.
 
 
 class KeyHandler:

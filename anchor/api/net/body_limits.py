@@ -193,7 +193,6 @@ def parse_error_to_problem(error: Exception, buffer: bytes) -> Problem:
     return bad_request(detail)
 
 
-# --------------------------------------------------------------------- response budget
 # Charges large response bodies from Falcon to the node's budget for unread HTTP responses.
 #
 # The size of a body is only known once it exists. If the budget is used up by then, a GET drops its

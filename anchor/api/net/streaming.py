@@ -67,9 +67,6 @@ def streaming_head(
     )
 
 
-# --------------------------------------------------------------------- disconnects
-# Cancels a request that waits indefinitely when its client disconnects.
-
 _T = TypeVar("_T")
 _POLL_SECONDS = 0.2
 
@@ -92,9 +89,6 @@ def _await_disconnect(sock: socket.socket) -> None:
     while not has_hung_up(sock):  # it has sent more bytes, which must stay unread
         gevent.sleep(_POLL_SECONDS)
 
-
-# --------------------------------------------------------------------- chunked
-# Responses that are generated chunk by chunk while they are sent.
 
 _log = logging.getLogger("anchor.api")
 

@@ -95,7 +95,6 @@ class Subscriber:
         return permissions is not None and permissions.sees_state
 
 
-# --------------------------------------------------------------------- watch limit
 # Limits concurrent watches across all APIs, leaving connections for reads and writes.
 
 

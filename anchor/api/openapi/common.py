@@ -14,9 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 
-# --------------------------------------------------------------------- builders
-# Short constructors for JSON schemas and for the parts of an OpenAPI operation.
-
 Json = dict[str, Any]
 
 JSON, NDJSON = "application/json", "application/x-ndjson"
@@ -167,8 +164,6 @@ def operation(
     return {key: part for key, part in parts.items() if part}
 
 
-# --------------------------------------------------------------------- common
-
 MAX_INTEGER = 2**63 - 1
 _CODES = "\n".join(f"- {s} `{code}`: {why}" for s in ERRORS for code, why in ERRORS[s].items())
 _LEVELS = [level.value for level in Consistency]
@@ -189,8 +184,6 @@ HEADERS = {
     "WWW-Authenticate": choice("The authentication scheme.", "Bearer"),
 }
 RAFT_HEADERS = ("X-Revision", "X-Applied-Index", "X-Raft-Leader", "X-Raft-Term")
-
-# ----------------------------------------------------------------- parameters
 
 
 def duration(description: str) -> Json:
@@ -257,7 +250,6 @@ EXACTLY_ONCE = (
     header("X-Acked", count("Releases the session's stored responses up to this number.")),
 )
 
-# ----------------------------------------------------------------- errors
 
 INVALID = problem("The request is invalid; `detail` says why.")
 BODY_ERRORS = {413: problem("`value_too_large` or `body_too_large`.")}
@@ -285,7 +277,6 @@ SESSION_WRITE_ERRORS = {
     422: problem("`idempotency_key_reused` or `sequence_reused`, for a different request."),
 }
 
-# ----------------------------------------------------------------- fields
 
 ENCODING = ref("Encoding")
 KEY = {"key": text(), "key_encoding?": ENCODING}

@@ -446,10 +446,6 @@ class Dispatcher:
         )
 
 
-# --------------------------------------------------------------------- context
-# The components that the worker process serves its connections with.
-
-
 class ServerContext(NamedTuple):
     """``tls_acceptor`` is None without ``--secure``."""
 

@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from gunicorn.http.message import Request
 
 
-# --------------------------------------------------------------------- fallback
-
 _Parser = RequestParser if gunicorn.version_info >= (27,) else LegacyParser
 _HEADER_NAMES = {
     name.lower(): name

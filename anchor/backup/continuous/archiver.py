@@ -486,7 +486,6 @@ class Archiver:
         self._host.events.emit("snapshot", message, level, archived_index=self.head.log_index)
 
 
-# --------------------------------------------------------------------- turns
 # Decides when this node uploads, records a gap or closes one. Each node decides locally.
 #
 # The first live voter in name order acts as soon as something is due. Every other node waits a

@@ -314,7 +314,6 @@ def _timeline_in(report: dict[str, Any]) -> str | None:
     return report.get("timeline") or report.get("awaits_backup")
 
 
-# --------------------------------------------------------------------- continuity
 # Decides whether the newest objects of a timeline come from this node's history.
 #
 # Indexes and terms do not identify entries once a disk was rolled back. But the leader writes its

@@ -153,7 +153,6 @@ def _clean_environment() -> None:
             os.environ[name] = text.strip()
 
 
-# --------------------------------------------------------------------- s3 errors
 # Turns obstore's errors into one stable line.
 #
 # Its messages span many lines and quote the server's response, which can hold the access key, the

@@ -331,7 +331,6 @@ def _reader_of(chunks: Iterator[bytes]) -> Callable[[int], bytes]:
     return read
 
 
-# --------------------------------------------------------------------- read ahead
 # Downloads the next small segments while the current one is applied.
 #
 # Six hours of changes can have 10,800 segments, so without this the latency of S3 would decide how
@@ -378,7 +377,6 @@ class ReadAhead:
         return None
 
 
-# --------------------------------------------------------------------- retries
 # Lets a reader outlast a busy or briefly unreachable S3 server.
 
 MAX_SECONDS = 300.0  # without any progress

@@ -330,7 +330,6 @@ def describe_periods(catalogs: Sequence[Catalog], unusable: Container[object] = 
     return ", ".join(texts) or "nothing"
 
 
-# --------------------------------------------------------------------- choice
 # How the user chooses among the histories that :mod:`anchor.backup.replay.lineage` finds.
 
 

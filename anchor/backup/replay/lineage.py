@@ -208,7 +208,6 @@ def _had_revision(catalog: Catalog, revision: int) -> bool:
     return is_known and catalog.first_revision <= revision <= catalog.last_revision
 
 
-# --------------------------------------------------------------------- ordinary backups
 # Without continuous backup there are no timelines. A clone, a rollback or a wrong clock shows only
 # as a log index, term or revision that falls, an index that repeats with another digest, or a date
 # in the future, which says nothing about the order.

@@ -212,7 +212,6 @@ def _apply(
     return False, digest
 
 
-# --------------------------------------------------------------------- times
 # Finds the log entry that was the last at a given time.
 #
 # The names of the segments show where the clock was set back. Between two such places, times
@@ -358,7 +357,6 @@ def _stamps(entries: Sequence[Entry]) -> Iterator[tuple[int, int, int]]:
                 yield entry.index, batch.wall_us, batch.clock_ms
 
 
-# --------------------------------------------------------------------- refusals
 # The errors for a point that cannot be restored. Each says what can be restored instead.
 
 

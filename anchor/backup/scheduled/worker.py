@@ -72,9 +72,6 @@ def run_task(task: Task, report: Callable[..., None]) -> None:
         report(failed=step, reason=str(error), output=error.output)
 
 
-# --------------------------------------------------------------------- the backup
-
-
 def create_backup(task: Task, location: Location, progress: ProgressReporter) -> Task:
     """Write, verify and report the backup; return the task with the backup's final name."""
     with contextlib.suppress(LocationError):  # the credentials may not allow deletions
@@ -142,7 +139,6 @@ def _name_with_position(task: Task, header: BackupHeader) -> str:
     return backup_name(task.timeline, task.node_id, started_at, position, encrypted=encrypted)
 
 
-# --------------------------------------------------------------------- writing
 # Stores a backup in a directory or in S3, and reads it back.
 #
 # What was read back is compared with what was written, after any encryption, so no private key is
@@ -300,9 +296,6 @@ def _touch(path: Path) -> None:
         os.utime(path)
 
 
-# --------------------------------------------------------------------- the command
-
-
 def run_command(task: Task, progress: ProgressReporter) -> None:
     """Run the command, ending with the backup's address. Raises TaskError or OSError."""
     name = task.command[0]
@@ -376,9 +369,6 @@ class _OutputTail:
         """Return the output as one line, without waiting for children that keep the pipe open."""
         self._thread.join(REPORT_SECONDS)
         return " ".join(self._tail.decode(errors="replace").split())
-
-
-# --------------------------------------------------------------------- the process
 
 
 class Service:

@@ -364,7 +364,6 @@ class DiskSpaceMonitor:
         }
 
 
-# --------------------------------------------------------------------- storage load
 # The load on a data directory, as :mod:`anchor.replica.back_pressure` needs it.
 
 

@@ -200,7 +200,6 @@ def _write_count(state: Path, count: int) -> None:
         (state / RECLAIMED_FILE).write_bytes(b"%d\n" % count)
 
 
-# --------------------------------------------------------------------- compactor
 # Runs RocksDB compactions of the state to free disk space.
 #
 # RocksDB frees the space of a deleted value only when it merges the tables that hold the value and

@@ -202,7 +202,6 @@ def _error_from_code(code: str, detail: str) -> NodeError:
     return MembershipError(detail, code)
 
 
-# --------------------------------------------------------------------- probe
 # Checks which nodes are reachable right now. A recent message does not prove that.
 
 if TYPE_CHECKING:

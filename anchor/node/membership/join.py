@@ -146,7 +146,6 @@ def adopt_cluster_id(deps: NodeDependencies, cluster_id: str, via: str) -> None:
     deps.events.emit("membership", f"joined cluster {cluster_id} through {via}")
 
 
-# --------------------------------------------------------------------- initial voters
 # Reports what a bootstrap waits for, and gives a restored cluster all its voters at once.
 #
 # A new cluster starts with all N voters of ``--bootstrap-expect N`` in its first configuration

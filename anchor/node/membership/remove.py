@@ -149,7 +149,6 @@ class MemberRemover:
             )
 
 
-# --------------------------------------------------------------------- removal check
 # Detects that this node was removed from the cluster while it was down.
 #
 # A running member receives the entry that removes it. A member that was down does not: no leader

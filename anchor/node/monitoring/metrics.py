@@ -210,7 +210,6 @@ def _archive(node: NodeView) -> Iterator[Family]:
         yield family("archive_restore_failing", bool(interval_seconds and marker.check_failure))
 
 
-# --------------------------------------------------------------------- catalog
 # The name, type, labels and help text of every metric.
 #
 # Both ``/metrics`` and the manual's metrics reference are generated from this table. A metric that

@@ -88,9 +88,6 @@ class NodeStats:
         return self._transport.round_trip_seconds(member_id) if seconds is None else seconds
 
 
-# --------------------------------------------------------------------- apply lag
-# Tracks whether this node's applied index keeps up with the leader's commit index.
-
 MAX_ROUND_SECONDS = 5.0
 
 
@@ -124,7 +121,6 @@ class ApplyLag:
         return self._finished_a_round and self._clock() - self._round_started_at < MAX_ROUND_SECONDS
 
 
-# --------------------------------------------------------------------- round trips
 # Derives round-trip times and the leader's commit index from ordinary Raft messages.
 #
 # A leader times each member's heartbeat responses. That includes the network, queueing in both
@@ -191,7 +187,6 @@ class RoundTrips:
         self._smoothed_seconds.clear()
 
 
-# --------------------------------------------------------------------- requests
 # Counts client reads and writes, with their latencies and errors.
 #
 # A latency covers the node's part of a request and excludes HTTP processing. A read that is served

@@ -24,7 +24,6 @@ from anchor.security.access_policy import current_caller
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-# --------------------------------------------------------------------- meter
 # Samples requests, so that counting them takes a fixed share of a node's time.
 #
 # Theory of operation
@@ -132,9 +131,6 @@ class LoadMeter:
         self._distance = math.ceil(self._interval * self._rng.expovariate(1.0))
 
 
-# --------------------------------------------------------------------- accesses
-# Describes who sent a request, and which keys and ranges it touches.
-
 HTTP, GRPC, ETCD_JSON = "http", "grpc", "etcd-json"
 
 Client: TypeAlias = tuple[str, str, str]
@@ -194,7 +190,6 @@ def once_per_key(accesses: Iterable[Access], response_bytes: int) -> list[Access
     return writes + shared or [Access(None, False, False, response_bytes)]
 
 
-# --------------------------------------------------------------------- watchers
 # Tracks the watch streams that are behind. A stream that keeps up costs nothing here.
 
 MIN_BEHIND_SECONDS = 0.25  # Every busy stream is briefly behind.

@@ -38,9 +38,6 @@ if TYPE_CHECKING:
     from anchor.node.inspection import Document
 
 
-# --------------------------------------------------------------------- log
-# Keeps the newest slow requests of a node, and logs some of them.
-
 _log = logging.getLogger("anchor.slow")
 
 TOPIC = "slow"
@@ -159,7 +156,6 @@ def _describe(request: SlowRequest) -> Document:
     }
 
 
-# --------------------------------------------------------------------- recorder
 # Turns the traces of slow requests into records, at a bounded rate.
 
 MAX_PER_SECOND = 50

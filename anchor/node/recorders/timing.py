@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from anchor.node.events import Events
     from anchor.replica.replica import Replica
 
-# --------------------------------------------------------------------- histograms
 # Latency histograms, stored as plain lists of counts.
 #
 # Recording a sample takes about 0.2 µs, so it can be done for every request. There are four buckets
@@ -93,8 +92,6 @@ class RecentQuantiles:
             rank -= count
         return None
 
-
-# --------------------------------------------------------------------- timing
 
 WARNING_INTERVAL_SECONDS = 10.0  # minimum interval between warnings of one kind
 
@@ -203,7 +200,6 @@ class LoopLag(Histogram):
             self._events.emit("node", message, logging.WARNING, seconds=round(seconds, 3))
 
 
-# --------------------------------------------------------------------- timeline
 # Records what the node waits for at each moment, to split the waits of slow requests.
 
 REPLICATION, DISK, APPLY, QUEUEING = range(4)

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from anchor.replica.replica import Replica
     from anchor.transport import Transport
 
-# --------------------------------------------------------------------- policy
 # The group-commit policy: when to start the next round of writes, or of read-index requests.
 #
 # Theory of operation
@@ -105,7 +104,6 @@ class GroupCommitPolicy:
         return True
 
 
-# --------------------------------------------------------------------- backoff
 # Keeps a batch policy from waiting again and again for requests that do not come.
 
 MAX_IMMEDIATE_ROUNDS = 256
@@ -137,7 +135,6 @@ class Backoff:
             self._next_rounds = min(2 * self._next_rounds, MAX_IMMEDIATE_ROUNDS)
 
 
-# --------------------------------------------------------------------- idle flush
 # Delays a round until the event loop has read everything that has arrived.
 #
 # Requests that are still in socket buffers would otherwise need a round, and an fsync, of their
@@ -188,7 +185,6 @@ class IdleFlushPolicy:
             self._recheck()
 
 
-# --------------------------------------------------------------------- shared rounds
 # Lets the writes of several members share one round of replication, while this node is the leader.
 #
 # Theory of operation
@@ -320,7 +316,6 @@ class SharedRounds:
             propose()
 
 
-# --------------------------------------------------------------------- wan pipelining
 # Overlaps rounds of writes and reads when the latency between members is high.
 #
 # Theory of operation

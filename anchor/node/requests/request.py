@@ -86,10 +86,6 @@ A write is attributed to that user, with the message in the last argument.
 """
 
 
-# --------------------------------------------------------------------- blocking
-# Blocking wrappers around ``submit``, for code that runs on a greenlet.
-
-
 def wait_for(store: BlockingCalls, request: Request) -> Any:  # noqa: ANN401 - depends on the request
     """Submit a request, block the greenlet, and return the result or the exception.
 

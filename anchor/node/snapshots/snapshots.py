@@ -515,7 +515,6 @@ class SnapshotManager:
         return result
 
 
-# --------------------------------------------------------------------- compaction
 # Decides when a member takes a snapshot, and how much of the log it keeps.
 #
 # All members apply the same entries, so they would all take snapshots at the same time. Each one

@@ -561,9 +561,6 @@ class WatchHub:
             self._cancel_error = None
 
 
-# --------------------------------------------------------------------- splitting
-# Splits changes into runs that are quick to encode, and into runs that are sent together.
-
 _STEP_CHANGES, _STEP_BYTES = 64, 128 << 10  # are encoded without a pause
 PAYLOAD_BYTES = 60 << 10  # a larger payload has only one revision
 _CHANGE_BYTES = 50  # the approximate size of an encoded change without its key and values

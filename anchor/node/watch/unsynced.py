@@ -153,7 +153,6 @@ def _weight_of(chunk: HistoryChunk) -> int:
     return min(len(chunk.payload), MAX_CACHE_BYTES // (_MIN_CACHED_CHUNKS + 1)) + _OVERHEAD_BYTES
 
 
-# --------------------------------------------------------------------- paged
 # The payload of a revision that is too large to encode at once: the end of a large lease.
 #
 # Such a payload is never in memory as a whole. One pass over the changes measures it, since a gRPC

@@ -98,7 +98,6 @@ class WitnessDriver:
         return partial(core.on_read, request.number, stored.data, stored.tag)
 
 
-# --------------------------------------------------------------------- slot
 # Keeps one store open between calls, because opening a store starts a process.
 
 IDLE_SECONDS = 35.0  # longer than the interval of the core's reads, and than a change
@@ -139,7 +138,6 @@ class StoreSlot:
             self._store = None
 
 
-# --------------------------------------------------------------------- write check
 # Checks that the witness's storage accepts writes, and accepts them quickly.
 #
 # A healthy cluster only reads the record, so read-only credentials or slow writes would otherwise

@@ -355,10 +355,6 @@ def _configuration_key(index: int) -> bytes:
     return stable.CONFIGURATION_PREFIX + pack_index(index)
 
 
-# --------------------------------------------------------------------- checks
-# Checks the arguments of log operations.
-
-
 def check_append(first_index: int, last_index: int, entries: Sequence[Entry]) -> None:
     """Raise ValueError unless ``entries`` are consecutive and leave no gap in the log."""
     start = entries[0].index
@@ -401,7 +397,6 @@ def check_install(compacted_index: int, snapshot: SnapshotMetadata) -> None:
         )
 
 
-# --------------------------------------------------------------------- sizes
 # Estimates the size of the log after a given entry, to decide when to compact it.
 
 _MARK_BYTES = 64 << 10

@@ -394,7 +394,6 @@ class RocksState:
         rocks.close(self.path, handles)
 
 
-# --------------------------------------------------------------------- cache
 # Sizes the state's block cache, which holds uncompressed blocks.
 
 _MEBIBYTE = 1 << 20
@@ -442,7 +441,6 @@ def _limit_bytes() -> int:
     return min(max(memory_bytes() // 16, 16 * _MEBIBYTE), _MAX_BYTES)
 
 
-# --------------------------------------------------------------------- checkpoint
 # Copies a live database using hard links, in milliseconds regardless of its size.
 #
 # Without hard links the tables are copied (:mod:`anchor.storage.hard_links`), and compactions may
@@ -499,7 +497,6 @@ def _copy(database: Path, copy: Path, linker: TableLinker) -> None:
     (copy / "CURRENT").write_text(f"{manifest.name}\n", "ascii")
 
 
-# --------------------------------------------------------------------- bulk
 # A new state that a restore fills, in bounded memory.
 
 MAX_UNFLUSHED_BYTES = 32 << 20

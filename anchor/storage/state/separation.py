@@ -139,7 +139,6 @@ class RecordCache:
         return record
 
 
-# --------------------------------------------------------------------- large records
 # An in-memory index of the sizes of large values.
 #
 # A write that replaces or deletes a value may have to read it, for a watcher or for the history, so

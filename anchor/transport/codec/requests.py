@@ -336,7 +336,6 @@ def decode_digest(wire: bytes) -> tuple[Header, bytes | None]:
     return response.header, response.digest if response.known else None
 
 
-# --------------------------------------------------------------------- inspection
 # Encoding of the request for a member's diagnostic report. The reports themselves are opaque.
 
 
@@ -356,7 +355,6 @@ def decode_inspect_response(wire: bytes) -> InspectResponse:
     return _from_message(InspectResponse, parse(raft_pb2.InspectResponse, wire))
 
 
-# --------------------------------------------------------------------- admin requests
 # Encoding of admin requests, which the wire protocol calls ``OrderRequest``.
 #
 # The first releases lack this message. They send the operation as JSON in an otherwise empty
@@ -417,7 +415,7 @@ def decode_admin_response(wire: bytes) -> AdminResponse:
     return _from_message(AdminResponse, parse(raft_pb2.OrderResponse, wire))
 
 
-# --- Legacy format of the first releases ---
+# Legacy format of the first releases
 
 
 def encode_admin_request_as_join(header: Header, request: AdminRequest) -> bytes:

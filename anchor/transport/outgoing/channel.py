@@ -209,7 +209,6 @@ def to_transport_error(error: CallFailed, address: str) -> TransportError:
     return CallRejected(error.status.name.lower(), error.detail)
 
 
-# --------------------------------------------------------------------- chunk size
 # Adapts the size of messages to the throughput of a link.
 #
 # A message in flight is lost if the connection breaks, and it delays everything behind it. So the
@@ -252,7 +251,6 @@ class ChunkSizer:
         self.in_flight_bytes = 0
 
 
-# --------------------------------------------------------------------- probe
 # Checks whether a host accepts TCP connections on a port, which needs only its kernel.
 
 

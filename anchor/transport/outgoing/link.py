@@ -383,7 +383,6 @@ class Link:
         return ""
 
 
-# --------------------------------------------------------------------- link log
 # Logs the state changes of a link, one line per change.
 #
 # Each failure reason is logged once per outage, even if two reasons alternate. Two reasons are

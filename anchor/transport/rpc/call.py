@@ -264,7 +264,6 @@ def noop() -> None:
     """Do nothing. This is the default callback."""
 
 
-# --------------------------------------------------------------------- window
 # Sizes a stream's receive window to what the link delivers in half a second.
 #
 # Data in flight delays the sender's later frames on the same connection, including the pings of a

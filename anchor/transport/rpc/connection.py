@@ -398,7 +398,6 @@ def _unacknowledged_bytes(sock: socket.socket) -> int:
     return 0
 
 
-# --------------------------------------------------------------------- socket errors
 # Describes socket and TLS errors for log lines. "It" is the peer that the line names.
 
 PEER_WITHOUT_TLS = (
