@@ -28,7 +28,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))  # to run it fro
 
 from anchor.client import Client, ClientError
 from anchor.tui.live import LiveDashboard
-from anchor.tui.terminal import BOLD, DEFAULT, theme_of
+from anchor.tui.themes import BOLD, DEFAULT, theme_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

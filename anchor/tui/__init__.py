@@ -11,10 +11,11 @@
 The parts, connected by ``live.py`` and the main loop in ``app.py``:
 
 - ``model/``: threads that query the nodes, and the state built from their results
+- ``ui_queue.py``: passes those results to the UI thread
 - ``dashboard.py`` and ``views/``: turn key presses and that state into a canvas of styled cells
-- ``commands.py``: the commands typed after ``:``
-- ``canvas.py`` and ``widgets.py``: the canvas, tables, charts and text input
-- ``terminal.py``: shows a canvas on the screen, using asciimatics
+- ``prompt.py`` and ``commands.py``: the commands typed after ``:``
+- ``canvas.py``, ``text.py`` and ``widgets.py``: the canvas, tables, charts and text input
+- ``terminal.py`` and ``themes.py``: show a canvas on the screen, using asciimatics
 
 Design rules:
 

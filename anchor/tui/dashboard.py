@@ -5,25 +5,27 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.tui.canvas import Canvas, Style, clip, width_of
-from anchor.tui.commands import CommandRunner, Prompt
+from anchor.tui.canvas import Canvas, Style
+from anchor.tui.commands import CommandRunner
+from anchor.tui.prompt import Prompt
+from anchor.tui.text import clip, width_of
 from anchor.tui.views.context import ViewContext
 from anchor.tui.views.diagnostics import DiagnosticsView
 from anchor.tui.views.events import EventsView
+from anchor.tui.views.health_banner import HEALTH_STYLES, summary_line
 from anchor.tui.views.help import HelpView
 from anchor.tui.views.key_list import parent_of
 from anchor.tui.views.keys import KeysView
 from anchor.tui.views.locks import LocksView
 from anchor.tui.views.nodes import ClusterView, NodeView
-from anchor.tui.views.overview import HEALTH_STYLES, summary_line
 from anchor.tui.views.services import ServicesView
 from anchor.tui.widgets import ConfirmDialog
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.model.cluster import ViewModel
     from anchor.tui.model.tasks import TaskRunner
+    from anchor.tui.model.view_model import ViewModel
     from anchor.tui.model.watcher import KeysChanged
     from anchor.tui.views.context import View
     from anchor.tui.widgets import Text
@@ -108,8 +110,6 @@ class Dashboard(ViewContext):
         else:
             stop()
 
-    # ----------------------------------------------------------------- input
-
     @property
     def watched_prefix(self) -> bytes | None:
         """The key prefix that should be watched now, or None."""
@@ -189,8 +189,6 @@ class Dashboard(ViewContext):
                     self.show(name)
             return
         self._views[self._screen].click(x - self._margin, y - 1 - self._gap)
-
-    # ----------------------------------------------------------------- output
 
     def draw(self, width: int, height: int) -> Canvas:
         """Draw a frame for a terminal of this size."""

@@ -1,20 +1,25 @@
-"""Drawing and input components that know nothing about clusters."""
+"""Drawing and input components that know nothing about clusters.
+
+- Tables, whose columns fit their content. The least important are dropped if space is short.
+- Text graphics: sparklines, multi-row charts, progress bars and large numerals.
+- The cursor of a scrolling list, a single-line input and a multi-line editor.
+- The confirmation dialog for irreversible actions.
+- A layout in two columns.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.tui.canvas import Style, clip, escape, width_of
+from anchor.tui.canvas import Style
+from anchor.tui.text import clip, escape, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from anchor.tui.canvas import Canvas
 
-
-# --------------------------------------------------------------------- table
-# Tables whose columns fit their content. The least important are dropped if space is short.
 
 Text = tuple[str, Style]
 
@@ -70,9 +75,6 @@ def _put(canvas: Canvas, x: int, y: int, cell: Text, column: Column) -> None:
         canvas.put(x, y, text, style)
 
 
-# --------------------------------------------------------------------- charts
-# Text graphics: sparklines, multi-row charts, progress bars and large numerals.
-
 _EIGHTHS = " ▁▂▃▄▅▆▇█"
 
 HEADROOM = 8 / 6
@@ -124,9 +126,6 @@ def bar(share: float, width: int) -> tuple[str, str]:
     return "━" * filled, "─" * (width - filled)
 
 
-# --------------------------------------------------------------------- cursor
-# The position in a scrolling list.
-
 PAGE_ROWS = 10
 _ALL_ROWS = 1 << 30
 SCROLL_STEPS = {
@@ -156,10 +155,6 @@ class Cursor:
         self.top = max(self.row - rows + 1, min(self.top, self.row))
         self.top = max(0, min(self.top, count - rows))
         return range(self.top, min(count, self.top + rows))
-
-
-# --------------------------------------------------------------------- line input
-# A single-line text input.
 
 
 class LineInput:
@@ -238,9 +233,6 @@ class FilterInput(LineInput):
         return True
 
 
-# --------------------------------------------------------------------- editor
-# A multi-line text editor.
-
 TAB = "    "
 
 
@@ -298,10 +290,6 @@ class Editor:
                 canvas.put(0, y, text if width_of(text) <= canvas.width else text[: canvas.width])
 
 
-# --------------------------------------------------------------------- confirm
-# The confirmation dialog for irreversible actions.
-
-
 class ConfirmDialog:
     """Shows the consequences of an action, and runs it only if the user types ``word``."""
 
@@ -341,9 +329,6 @@ class ConfirmDialog:
         box.put(x, rows - 2, " to confirm, Esc to cancel", Style.FAINT)
         self._line.draw(box.part(1, rows - 1, box.width - 2, 1), 0, "> ")
 
-
-# --------------------------------------------------------------------- columns
-# Splits a canvas into two columns.
 
 TWO_COLUMN_WIDTH = 76
 """From this width on, panels have two columns."""

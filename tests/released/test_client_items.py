@@ -8,7 +8,8 @@ from functools import partial
 import pytest
 
 from anchor.client import Client, Refused
-from anchor.tui.model.client import DashboardClient, read_latest_versions
+from anchor.tui.model.client import DashboardClient
+from anchor.tui.model.history import read_latest_versions
 from tests.cluster.processes import Cluster
 from tests.waiting import eventually
 

@@ -6,9 +6,10 @@ import datetime as dt
 import math
 from typing import Any
 
-from anchor.tui.model.cluster import Sample, ViewModel, build_cluster
+from anchor.tui.model.cluster import Sample, build_cluster
 from anchor.tui.model.rates import ClusterRates
 from anchor.tui.model.status import Event, parse_events, parse_status
+from anchor.tui.model.view_model import ViewModel
 
 NOW = 100_000.0
 CLOCK = dt.datetime(2026, 12, 17, 12, 4, 7, tzinfo=dt.UTC)

@@ -17,7 +17,8 @@ from anchor.client import (
 )
 from anchor.client.editing import EditConflictError
 from anchor.client.entries import LogIndex
-from anchor.tui.model.client import KeyState, KeyVersion, LockEntry, LockPage, version_of
+from anchor.tui.model.client import KeyState, KeyVersion, version_of
+from anchor.tui.model.locks import LockEntry, LockPage
 from anchor.tui.model.services import Overview
 from tests.tui.clusters import CLOCK
 from tests.tui.diagnostics import DOCUMENTS
@@ -25,7 +26,7 @@ from tests.tui.diagnostics import DOCUMENTS
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.tui.model.client import KeyExpiry
+    from anchor.tui.model.expiry import KeyExpiry
 
 
 class FakeClient:

@@ -11,7 +11,7 @@ from tests.tui import clusters
 from tests.tui.fake_client import FakeClient, ImmediateTaskRunner
 
 if TYPE_CHECKING:
-    from anchor.tui.model.cluster import ViewModel
+    from anchor.tui.model.view_model import ViewModel
 
 HEALTHY = {"node1": 0, "node2": 0, "node3": 312}
 

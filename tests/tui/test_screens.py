@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.tui.model.client import KeyExpiry
-from anchor.tui.model.cluster import Sample, ViewModel, build_cluster
-from anchor.tui.terminal import to_ascii
-from anchor.tui.views.overview import banner_lines
+from anchor.tui.model.cluster import Sample, build_cluster
+from anchor.tui.model.expiry import KeyExpiry
+from anchor.tui.model.view_model import ViewModel
+from anchor.tui.themes import to_ascii
+from anchor.tui.views.health_banner import banner_lines
 from tests.tui import clusters
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import HEALTHY, FakeDashboard

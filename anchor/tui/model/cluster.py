@@ -9,18 +9,16 @@ from __future__ import annotations
 
 import enum
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.conventions.quorum import combine_witness, count_quorum
-from anchor.tui.model.rates import ClusterRates
 
 if TYPE_CHECKING:
-    import datetime as dt
     from collections.abc import Sequence
 
     from anchor.conventions.quorum import Quorum, WitnessStatus
-    from anchor.tui.model.status import Event, Peer, Status
+    from anchor.tui.model.status import Peer, Status
 
 REFUSED = "connection refused"
 """The end of the client's error message when the host is up but no node is listening."""
@@ -349,22 +347,3 @@ def _state_from_peers(member_id: str, by_id: dict[str, Sample]) -> MemberState:
         if peer is not None and peer.is_connected:
             return MemberState.UNSEEN
     return MemberState.DOWN
-
-
-# --------------------------------------------------------------------- view model
-# The immutable snapshot that screens are drawn from. A new one is built for each frame.
-
-
-@dataclass(frozen=True, slots=True)
-class ViewModel:
-    """The state at one instant. ``now`` is monotonic time and ``clock`` is wall-clock time."""
-
-    now: float
-    clock: dt.datetime
-    cluster: Cluster = field(default_factory=Cluster)
-    rates: ClusterRates = field(default_factory=ClusterRates)
-    events: tuple[Event, ...] = ()
-    """The events of all members, oldest first."""
-    leader_since: float | None = None
-    """When the leader last changed or was lost; None if that was before the dashboard started."""
-    is_paused: bool = False

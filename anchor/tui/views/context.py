@@ -8,8 +8,8 @@ from anchor.tui.canvas import Style
 
 if TYPE_CHECKING:
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.cluster import ViewModel
     from anchor.tui.model.tasks import TaskRunner
+    from anchor.tui.model.view_model import ViewModel
     from anchor.tui.widgets import ConfirmDialog
 
 Hint = tuple[str, str]

@@ -1,7 +1,8 @@
 """The diagnostics screen: one panel each for ``doctor``, ``du``, ``top``, ``slow`` and ``bench``.
 
-Each panel chooses its lines from :mod:`anchor.reports`. ``panel.py`` fetches a route's document and
-scrolls.
+The screen shows one panel below a row of their names. Each panel shows the lines that its
+subcommand prints, from :mod:`anchor.reports`, and adds its keys. ``panel.py`` fetches a route's
+document and scrolls.
 """
 
 from __future__ import annotations
@@ -27,9 +28,6 @@ if TYPE_CHECKING:
     from anchor.tui.views.context import Hint, ViewContext
     from anchor.tui.views.panel import Document
 
-
-# --------------------------------------------------------------------- panels
-# The five panels. Each shows the lines that its subcommand prints, and adds its keys.
 
 _DOCTOR_TIMEOUT_SECONDS, _DU_TIMEOUT_SECONDS = 15.0, 60.0
 _RESULT_STYLES = {"fail": Style.REMOVED, "warn": WARNING, "pass": Style.ADDED}
@@ -296,9 +294,6 @@ def _error_lines(result: Document) -> Iterator[Line]:
         if (phase := result[name]) and phase["errors"]:
             yield [(f"Some {name} failed: {phase['last_error']['detail']}", WARNING)]
 
-
-# --------------------------------------------------------------------- screen
-# The diagnostics screen, which shows one panel below a row of their names.
 
 HEADING_ROWS = 2
 _STEPS = {"left": -1, "h": -1, "right": 1, "l": 1}

@@ -1,10 +1,14 @@
-"""The events screen: the event logs of all nodes, with a text filter."""
+"""The events screen: the event logs of all nodes, with a text filter.
+
+The cluster screen draws its list of events with the same functions.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.canvas import Style, clip, format_count, width_of
+from anchor.tui.canvas import Style
+from anchor.tui.text import clip, format_count, width_of
 from anchor.tui.widgets import Cursor, FilterInput
 
 if TYPE_CHECKING:
@@ -82,9 +86,6 @@ class EventsView:
             return [("↵", "keep"), ("Esc", "all events")]
         return [("/", "filter"), ("G", "newest"), ("j k", "move")]
 
-
-# --------------------------------------------------------------------- event list
-# Draws lists of events, for the cluster screen and the events screen.
 
 KIND_MIN_WIDTH = 70
 DUPLICATE_SECONDS = 10.0

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.canvas import Style, clip
+from anchor.tui.canvas import Style
 from anchor.tui.commands import COMMANDS
+from anchor.tui.text import clip
 from anchor.tui.widgets import SCROLL_STEPS, halves
 
 if TYPE_CHECKING:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.tui.canvas import UNKNOWN, Style, clip
-from anchor.tui.model.client import (
+from anchor.tui.canvas import Style
+from anchor.tui.model.client import KeyVersion, version_of
+from anchor.tui.model.history import (
     HistoryPage,
-    KeyVersion,
     PageEnd,
     read_latest_versions,
     read_versions_before,
-    version_of,
 )
+from anchor.tui.text import UNKNOWN, clip
 from anchor.tui.widgets import Column, draw_table, fit_columns
 
 if TYPE_CHECKING:
@@ -79,8 +79,6 @@ class HistoryPane:
         """Whether the selected version's value is fully loaded."""
         return self.selected is None or self.selected.is_complete or self._full_entry is not None
 
-    # ----------------------------------------------------------------- reading
-
     def update(self, entry: Entry | None, read_number: int) -> None:
         """Update the history from the key's current entry, found by read ``read_number``.
 
@@ -141,8 +139,6 @@ class HistoryPane:
 
         self._context.tasks.run("history", job, on_done, latest=True)
 
-    # ----------------------------------------------------------------- navigation
-
     def go_back(self) -> None:
         """Select the next older version."""
         if self._index + 1 < len(self._versions):
@@ -181,8 +177,6 @@ class HistoryPane:
                 self._full_entry = entry
 
         self._context.tasks.run("version", read, on_done, latest=True)
-
-    # ----------------------------------------------------------------- drawing
 
     def rows_in(self, height: int) -> int:
         """Return how many of ``height`` rows the list needs: at most a third."""

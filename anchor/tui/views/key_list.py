@@ -14,7 +14,7 @@ import math
 from bisect import bisect_left
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.client import recheck_delay
+from anchor.tui.model.expiry import recheck_delay
 from anchor.tui.widgets import Cursor
 
 if TYPE_CHECKING:
@@ -125,8 +125,6 @@ class KeyList:
             self.cursor.row = keys.index(self._seek) if self._seek in keys else 0
             self._seek = None
         self.cursor.row = max(0, min(self.cursor.row, len(self.entries) - 1))
-
-    # ----------------------------------------------------------------- live updates
 
     @property
     def has_changed(self) -> bool:

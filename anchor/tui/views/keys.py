@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.conventions.units import format_short_duration, format_short_size
-from anchor.tui.canvas import Style, at_revision, clip
+from anchor.tui.canvas import Style
+from anchor.tui.text import at_revision, clip
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.value_pane import ValuePane
 from anchor.tui.widgets import SCROLL_STEPS, TWO_COLUMN_WIDTH, ConfirmDialog, LineInput, halves
@@ -66,8 +67,6 @@ class KeysView:
         self._key_list.mark_changed(changed.keys or ())
         if changed.keys is None or self._shown_key in changed.keys:
             self._value.mark_changed()
-
-    # ----------------------------------------------------------------- input
 
     def press(self, key: str) -> bool:
         if self._value.is_editing:
@@ -193,8 +192,6 @@ class KeysView:
             return [("Esc", "back"), *before, *for_value]
         back = [("Esc", "back")] if self.prefix or self._key_list.search else []
         return [("↵", "open"), *back, ("/", "find"), *for_value]
-
-    # ----------------------------------------------------------------- drawing
 
     def draw(self, canvas: Canvas) -> None:
         """Draw the list and the value side by side, or only one of them on a narrow terminal."""

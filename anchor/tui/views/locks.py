@@ -7,14 +7,16 @@ from typing import TYPE_CHECKING
 
 from anchor.client import Refused
 from anchor.conventions.units import format_short_duration
-from anchor.tui.canvas import UNKNOWN, Style, clip, format_count
+from anchor.tui.canvas import Style
+from anchor.tui.text import UNKNOWN, clip, format_count
 from anchor.tui.widgets import Column, Cursor, FilterInput, draw_table
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.client import DashboardClient, LockEntry, LockPage
+    from anchor.tui.model.client import DashboardClient
+    from anchor.tui.model.locks import LockEntry, LockPage
     from anchor.tui.views.context import Hint, ViewContext
 
 REREAD_SECONDS = 1.0
@@ -87,8 +89,6 @@ class LocksView:
         index = self._cursor.row
         return self._entries[index] if 0 <= index < len(self._entries) else None
 
-    # ----------------------------------------------------------------- input
-
     def press(self, key: str) -> bool:
         if self._filter.press(key):
             self.refresh()
@@ -116,8 +116,6 @@ class LocksView:
         if self._filter.is_typing:
             return [("↵", "keep"), ("Esc", "all locks")]
         return [("↵", "its key"), ("/", "find"), ("j k", "move")]
-
-    # ----------------------------------------------------------------- drawing
 
     def draw(self, canvas: Canvas) -> None:
         """Draw one row for each holder and waiter."""

@@ -1,4 +1,7 @@
-"""Input handling for the cluster screen and the node screen."""
+"""Input handling for the cluster screen and the node screen.
+
+The node screen is also drawn here: one member's log, machine, requests and view of its peers.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration, format_short_size
-from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown, width_of
+from anchor.tui.canvas import Style
+from anchor.tui.text import UNKNOWN, clip, format_count, or_unknown, width_of
 from anchor.tui.views.overview import (
     GLYPHS,
     draw_cluster,
@@ -25,8 +29,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.cluster import Member, ViewModel
+    from anchor.tui.model.cluster import Member
     from anchor.tui.model.status import Peer, Status
+    from anchor.tui.model.view_model import ViewModel
     from anchor.tui.views.context import Hint, ViewContext
     from anchor.tui.widgets import Text
 
@@ -90,9 +95,6 @@ class NodeView:
         return [("1-9", "node"), ("Tab", "next"), ("Esc", "back")]
 
 
-# --------------------------------------------------------------------- node detail
-# Draws the node screen: one member's log, machine, requests and view of its peers.
-
 Detail = tuple[str, str]
 
 SPACED_MIN_HEIGHT = 16
@@ -136,9 +138,6 @@ def _draw_heading(canvas: Canvas, member: Member) -> None:
         addresses = f"clients {member.status.http_address}  nodes {member.status.address}"
         if x + width_of(addresses) <= canvas.width:
             canvas.put_right(canvas.width, 0, addresses, Style.FAINT)
-
-
-# --------------------------------------------------------------------- details
 
 
 def _draw_details(canvas: Canvas, status: Status, clock: dt.datetime) -> int:
@@ -197,9 +196,6 @@ def _certificate_details(days_left: float | None) -> list[Detail]:
         return []
     days = counted(round(days_left), "day")
     return [("certificate", f"expires in {days}" if days_left > 0 else "expired")]
-
-
-# --------------------------------------------------------------------- peers
 
 
 def _draw_peers(canvas: Canvas, status: Status) -> None:

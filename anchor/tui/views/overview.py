@@ -1,19 +1,22 @@
-"""Draws the cluster screen: the health banner, the member table and the panels below them."""
+"""Draws the cluster screen: the health banner, the member table and the panels below them.
+
+The panels show replication, request rates and events.
+"""
 
 from __future__ import annotations
 
 from statistics import median
 from typing import TYPE_CHECKING
 
-from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration, format_short_latency, format_short_size
-from anchor.tui.canvas import UNKNOWN, Style, clip, format_count, or_unknown
-from anchor.tui.model.cluster import Cluster, Health, MemberState
+from anchor.tui.canvas import Style
+from anchor.tui.model.cluster import Cluster, MemberState
 from anchor.tui.model.rates import p99_columns, rate_columns, total_of
+from anchor.tui.text import UNKNOWN, clip, format_count, or_unknown
 from anchor.tui.views.events import draw_events, without_duplicates
+from anchor.tui.views.health_banner import ROWS, draw_banner
 from anchor.tui.widgets import (
     HEADROOM,
-    NUMERALS,
     TWO_COLUMN_WIDTH,
     Column,
     bar,
@@ -28,9 +31,10 @@ if TYPE_CHECKING:
 
     from anchor.conventions.quorum import WitnessStatus
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.cluster import Member, ViewModel
+    from anchor.tui.model.cluster import Member
     from anchor.tui.model.rates import ClusterRates, RequestStats
     from anchor.tui.model.status import Peer
+    from anchor.tui.model.view_model import ViewModel
     from anchor.tui.widgets import Text
 
 SPACED_MIN_HEIGHT = 14
@@ -210,118 +214,6 @@ def _sparks(model: ViewModel, cells: int) -> list[str]:
     return [sparkline(row, highest * HEADROOM) for row in rates]
 
 
-# --------------------------------------------------------------------- health banner
-# The banner of the cluster screen: the leader, and how many more failures are tolerated.
-
-ROWS = 3
-NUMERAL_CELLS = 6  # including its margins
-
-HEALTH_STYLES = {
-    Health.SAFE: Style.GOOD,
-    Health.NO_SPARE: Style.WARN,
-    Health.LEADERLESS: Style.WARN,
-    Health.QUORUM_LOST: Style.BAD,
-    Health.BOOTSTRAPPING: Style.WARN,
-    Health.UNKNOWN: Style.BAD,
-}
-
-
-def draw_banner(canvas: Canvas, model: ViewModel) -> None:
-    """Draw a large numeral and three lines of text."""
-    cluster = model.cluster
-    style = HEALTH_STYLES[cluster.health]
-    for y, row in enumerate(NUMERALS[_numeral(cluster)]):
-        canvas.put(1, y, row, style)
-    headline, consequence, reason = banner_lines(model)
-    left, text_width = NUMERAL_CELLS, canvas.width - NUMERAL_CELLS
-    canvas.put(left, 0, clip(headline, text_width), Style.STRONG)
-    canvas.put(left, 1, clip(consequence, text_width), style)
-    canvas.put(left, 2, clip(reason, text_width), Style.FAINT)
-
-
-def _numeral(cluster: Cluster) -> str:
-    match cluster.health:
-        case Health.SAFE | Health.NO_SPARE:
-            return str(cluster.fault_tolerance) if cluster.fault_tolerance <= 4 else "+"
-        case Health.LEADERLESS | Health.BOOTSTRAPPING:
-            return "?"
-        case _:
-            return "!"
-
-
-_DENIAL_CODES = ("unauthenticated", "forbidden")  # error codes at the start of a message
-
-
-def banner_lines(model: ViewModel) -> tuple[str, str, str]:
-    """Return the banner's lines: the headline, its consequence and the details."""
-    cluster = model.cluster
-    since = model.leader_since
-    duration = f" for {format_short_duration(model.now - since)}" if since is not None else ""
-    up, voters, quorum = cluster.voters_up, cluster.voters, cluster.quorum
-    reason = f"{up} of {counted(voters, 'voter')} up, {quorum} needed"
-    if 2 * quorum == voters:
-        reason += " with the witness"
-    match cluster.health:
-        case Health.SAFE | Health.NO_SPARE:
-            return (
-                f"{cluster.leader_id} leads",
-                _describe_tolerance(cluster),
-                f"{reason} · term {cluster.term}{duration}",
-            )
-        case Health.LEADERLESS:
-            return f"No leader{duration}", "Writes wait for an election", reason
-        case Health.QUORUM_LOST:
-            return (*_describe_lost_quorum(cluster), reason)
-        case Health.BOOTSTRAPPING:
-            return "No cluster yet", "Nodes look for each other", "None of them has a vote"
-        case _ if any(sample.error.startswith(_DENIAL_CODES) for sample in cluster.unreachable):
-            return (
-                "Access denied",
-                "Permission to see the state is required; give a token with --token-file",
-                _describe_errors(cluster),
-            )
-        case _:
-            return (
-                "No node responds",
-                "Retrying; set the addresses with --endpoints",
-                _describe_errors(cluster),
-            )
-
-
-def _describe_lost_quorum(cluster: Cluster) -> tuple[str, str]:
-    if cluster.witness and (awaited := cluster.witness.waiting_for):
-        return f"Waiting for {' or '.join(awaited)}", "It may have writes that no running node has"
-    missing = cluster.quorum - cluster.voters_up
-    nodes = "one more node" if missing == 1 else f"{missing} more nodes"
-    return "Quorum lost", f"Writes wait until {nodes} can vote"
-
-
-def _describe_tolerance(cluster: Cluster) -> str:
-    if cluster.voters == 1:
-        return "A single node: its failure stops everything"
-    witness = cluster.witness
-    if cluster.fault_tolerance == 0:
-        if witness and witness.exposure:
-            return f"Degraded: {witness.exposure}"
-        if witness and witness.matters and witness.problem:
-            return f"No more node may fail: {witness.problem}"
-        return "No more node may fail"
-    return f"{counted(cluster.fault_tolerance, 'more node')} may fail"
-
-
-def _describe_errors(cluster: Cluster) -> str:
-    return "  ".join(sample.error or sample.endpoint for sample in cluster.unreachable)
-
-
-def summary_line(model: ViewModel) -> str:
-    """Return a one-line summary, for a terminal that is too small for anything else."""
-    headline, consequence, _ = banner_lines(model)
-    return f"{headline}. {consequence}."
-
-
-# --------------------------------------------------------------------- panels
-# The panels below the member table: replication, request rates and events.
-
 BAR_ENTRIES = 1000
 """Replication bars cover at least this many entries at the end of the log."""
 
@@ -369,9 +261,6 @@ def draw_panels(canvas: Canvas, model: ViewModel, y: int, gap: int) -> None:
             y += gap + height
 
 
-# --------------------------------------------------------------------- replication
-
-
 def draw_replication(canvas: Canvas, model: ViewModel) -> None:
     """Draw a bar for each follower that shows how much of the leader's recent log it has."""
     if model.cluster.leader_id is None:
@@ -405,9 +294,6 @@ def _draw_bar(canvas: Canvas, member: Member, name_cells: int, entries: int) -> 
     canvas.put(x, 0, missing, Style.FAINT)
     text = f"-{format_count(lag)}" if lag else "in sync" if member.is_up else "down"
     canvas.put_right(canvas.width, 0, text, Style.PLAIN if lag else Style.FAINT)
-
-
-# --------------------------------------------------------------------- traffic
 
 
 def draw_traffic(canvas: Canvas, model: ViewModel) -> None:
@@ -452,9 +338,6 @@ def _draw_chart(canvas: Canvas, name: str, stats: Mapping[str, RequestStats], no
         typical = median([value for value in values if value is not None] or [0.0])
         highest = max([3 * typical, *(value for value in values if value is not None)])
         canvas.put(4, rows, sparkline(values, highest * HEADROOM), Style.FAINT)
-
-
-# --------------------------------------------------------------------- events
 
 
 def draw_latest(canvas: Canvas, model: ViewModel) -> None:

@@ -1,4 +1,7 @@
-"""What all diagnostics share: fetching a route while it is visible, errors and scrolling."""
+"""What all diagnostics share: fetching a route while it is visible, errors and scrolling.
+
+A panel draws the lines of :mod:`anchor.reports`, and wraps those that are too long.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,8 @@ from anchor.client import Refused
 from anchor.client.core.responses import PARSE_ERRORS, UPGRADING
 from anchor.reports.lines import ItemLine
 from anchor.reports.lines import Style as LineStyle
-from anchor.tui.canvas import Canvas, Style, cells_of, escape, width_of
+from anchor.tui.canvas import Canvas, Style
+from anchor.tui.text import cells_of, escape, width_of
 from anchor.tui.widgets import SCROLL_STEPS, Cursor
 
 if TYPE_CHECKING:
@@ -199,9 +203,6 @@ def describe_error(name: str, error: Exception) -> str:
         return f"Access denied: {error.detail}. Ask for the permission, or use another --token-file"
     return f"{name} failed: {error}"
 
-
-# --------------------------------------------------------------------- page
-# Draws the lines of :mod:`anchor.reports`, wrapping those that are too long.
 
 _MIN_WRAP_CELLS = 20
 _INDENT = 2

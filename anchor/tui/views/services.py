@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING
 
 from anchor.conventions.rollouts import FAILED
 from anchor.conventions.units import format_short_duration
-from anchor.tui.canvas import Style, clip, format_count
+from anchor.tui.canvas import Style
 from anchor.tui.model.services import Severity
+from anchor.tui.text import clip, format_count
 from anchor.tui.widgets import Column, Cursor, FilterInput, draw_table
 
 if TYPE_CHECKING:

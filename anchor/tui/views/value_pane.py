@@ -5,7 +5,6 @@ The key's history is listed below the value. A version selected there is shown i
 
 from __future__ import annotations
 
-import json
 import math
 import textwrap
 from functools import partial
@@ -16,17 +15,18 @@ from anchor.client.editing import EditConflictError
 from anchor.conventions.effects import Effect
 from anchor.conventions.units import format_short_size
 from anchor.syntax.checker import review_edit
-from anchor.tui.canvas import Style, at_revision, cells_of, clip, escape, format_count
-from anchor.tui.model.client import recheck_delay
+from anchor.tui.canvas import Style
+from anchor.tui.model.expiry import recheck_delay
+from anchor.tui.text import at_revision, clip, format_count
 from anchor.tui.views.history_pane import HistoryPane
+from anchor.tui.views.value_format import FORMATS, detect_format, format_value
 from anchor.tui.widgets import ConfirmDialog, Editor
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from anchor.client import Entry
     from anchor.tui.canvas import Canvas
-    from anchor.tui.model.client import DashboardClient, KeyExpiry, KeyState, KeyVersion
+    from anchor.tui.model.client import DashboardClient, KeyState, KeyVersion
+    from anchor.tui.model.expiry import KeyExpiry
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets import Text
 
@@ -127,8 +127,6 @@ class ValuePane:
             self._format = FORMATS[(FORMATS.index(self._format) + 1) % len(FORMATS)]
             self._format_is_manual = True
 
-    # ----------------------------------------------------------------- history
-
     @property
     def has_history(self) -> bool:
         """Whether the key's history is available."""
@@ -153,8 +151,6 @@ class ValuePane:
         """Show the current version."""
         self._history.select_current()
         self._top = 0
-
-    # ----------------------------------------------------------------- editing
 
     def edit(self) -> None:
         """Start editing the displayed value if it is text. This can restore an earlier version."""
@@ -222,8 +218,6 @@ class ValuePane:
         lines = [(line, Style.WARN) for line in textwrap.wrap(warning, WARNING_CELLS)]
         save = partial(self._save, editor, is_confirmed=True)
         self._context.confirm(ConfirmDialog("Save it anyway?", lines, "yes", save))
-
-    # ----------------------------------------------------------------- drawing
 
     def draw(self, canvas: Canvas) -> None:
         """Draw the key, its metadata, its value and its history."""
@@ -302,77 +296,3 @@ class ValuePane:
 
 def _value_in(editor: Editor) -> bytes:
     return editor.text.encode(errors="surrogateescape")
-
-
-# --------------------------------------------------------------------- value format
-# Formats a value for display as indented JSON, plain text or a hex dump.
-
-FORMATS = ("JSON", "text", "hex")
-
-MAX_DISPLAY_BYTES = 64 << 10
-"""Longer values are truncated for display."""
-
-_HEX_BYTES = 8  # per group
-
-
-def detect_format(value: bytes) -> str:
-    """Return the most suitable display format for a value."""
-    try:
-        text = value.decode()
-    except UnicodeDecodeError:
-        return "hex"
-    if text[:1] in {"{", "["} and _indent_json(text) is not None:
-        return "JSON"
-    printable = all(line.isprintable() for line in text.replace("\t", "").splitlines())
-    return "text" if printable else "hex"
-
-
-def format_value(value: bytes, display_format: str, width: int) -> list[str]:
-    """Format a value as lines of at most ``width`` cells."""
-    value = value[:MAX_DISPLAY_BYTES]
-    if display_format == "hex":
-        return list(_hex(value, width))
-    text = value.decode(errors="backslashreplace")
-    if display_format == "JSON":
-        text = _indent_json(text) or text
-    lines = text.replace("\t", "    ").split("\n")
-    return [piece for line in lines for piece in _wrapped(escape(line), width)]
-
-
-def _indent_json(text: str) -> str | None:
-    try:
-        return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
-    except (ValueError, RecursionError):
-        return None
-
-
-def _wrapped(line: str, width: int) -> Iterator[str]:
-    piece, used = "", 0
-    for character, cells in cells_of(line):
-        if used + cells > max(2, width):
-            yield piece
-            piece, used = "", 0
-        piece += character
-        used += cells
-    yield piece
-
-
-def _hex(value: bytes, width: int) -> Iterator[str]:
-    """Format like ``hexdump -C``, with as many 8-byte groups per line as fit, or a part of one."""
-    size = next((size for size in (_HEX_BYTES, 4, 2) if _hex_width(size, 1) <= width), 1)
-    groups = 1
-    while size == _HEX_BYTES and _hex_width(size, groups + 1) <= width:
-        groups += 1
-    step = size * groups
-    for start in range(0, len(value), step):
-        part = value[start : start + step]
-        digits = "  ".join(
-            part[offset : offset + size].hex(" ") for offset in range(0, len(part), size)
-        )
-        text = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
-        yield f"{start:04x} {digits:<{groups * (3 * size + 1) - 2}} {text}"
-
-
-def _hex_width(size: int, groups: int) -> int:
-    """Return the width of a line. Four digits suffice for an offset below ``MAX_DISPLAY_BYTES``."""
-    return 4 + groups * (4 * size + 1)

@@ -10,7 +10,7 @@ import pytest
 
 from anchor.client import Client, Key, Locked, aio
 from anchor.client.core.lock_queue import LockQueue
-from anchor.tui.model.client import parse_locks
+from anchor.tui.model.locks import parse_locks
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints
 from tests.etcd.locks.clients import GrpcClient

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.model.collector import Collector, EventsReceived, PollFailed, StatusReceived
+from anchor.tui.model.collector import Collector
+from anchor.tui.model.poller import EventsReceived, PollFailed, StatusReceived
 from anchor.tui.model.rates import ClusterRates, RequestStats, total_of
 from anchor.tui.model.status import Requests, parse_events, parse_status
 from anchor.tui.views.events import without_duplicates

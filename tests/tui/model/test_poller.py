@@ -6,7 +6,7 @@ import queue
 from typing import Any
 
 from anchor.client import Unreachable
-from anchor.tui.model.collector import (
+from anchor.tui.model.poller import (
     FAST_POLL_SECONDS,
     EventsReceived,
     Poller,

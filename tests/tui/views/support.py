@@ -7,7 +7,7 @@ from dataclasses import replace
 from anchor.conventions.instance_states import InstanceState
 from anchor.conventions.instances import Instance
 from anchor.conventions.rollouts import Status
-from anchor.tui.model.client import LockEntry
+from anchor.tui.model.locks import LockEntry
 from anchor.tui.model.services import Overview, rollout_row, service_rows
 from tests.tui.clusters import CLOCK
 from tests.tui.fake_client import FakeClient

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from anchor.tui.canvas import UNKNOWN
-from anchor.tui.model.client import KEPT_BYTES, PAGE_VERSIONS
+from anchor.tui.model.client import KEPT_BYTES
+from anchor.tui.model.history import PAGE_VERSIONS
+from anchor.tui.text import UNKNOWN
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.tui.model.client import KeyExpiry
+from anchor.tui.model.expiry import KeyExpiry
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
 from tests.tui.views.support import advance

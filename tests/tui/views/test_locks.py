@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.tui.canvas import UNKNOWN
-from anchor.tui.model.client import LockEntry, LockPage, parse_locks
+from anchor.tui.model.locks import LockEntry, LockPage, parse_locks
+from anchor.tui.text import UNKNOWN
 from anchor.tui.views import locks
 from tests.tui.views.support import NIGHTLY, advance, lock_entry, locks_screen
 

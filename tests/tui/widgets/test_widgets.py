@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from anchor.conventions.units import format_short_size
-from anchor.tui.canvas import UNKNOWN, Canvas, clip, escape, or_unknown, width_of
-from anchor.tui.views.value_pane import detect_format, format_value
+from anchor.tui.canvas import Canvas
+from anchor.tui.text import UNKNOWN, clip, escape, or_unknown, width_of
+from anchor.tui.views.value_format import detect_format, format_value
 from anchor.tui.widgets import Editor, LineInput, bar, chart, sparkline
 
 
