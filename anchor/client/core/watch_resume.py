@@ -80,6 +80,7 @@ class ResumingWatch:
         on_quiet: Callable[[int], object] | None,
     ) -> None:
         self.revision = 0
+        self.check_chunk: Callable[[bytes], None] | None = None  # may raise, to limit the stream
         self._caller = caller
         self._parameters = dict(parameters)
         self._timeouts = timeouts  # the client's ``timeout`` and ``patience``
@@ -176,6 +177,8 @@ class ResumingWatch:
             return
         self._received_at = clock()
         try:
+            if self.check_chunk:
+                self.check_chunk(chunk)
             self._process_chunk(chunk)
         except BaseException:
             self.disconnect()

@@ -7,26 +7,20 @@ then brings the view up to date.
 
 from __future__ import annotations
 
-import http.client
-import json
 import threading
 import time
-from contextlib import closing
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
-from urllib.parse import urlencode
+from http import HTTPStatus
+from typing import TYPE_CHECKING
 
-from anchor.client import Client, ClientError
-from anchor.client.clock import clock
-from anchor.client.connections import NotSent, Request
+from anchor.client import Client, ClientError, Compacted, Refused
 from anchor.client.core.backoff import Delays
-from anchor.client.core.responses import PARSE_ERRORS
-from anchor.client.entries import bytes_of
+from anchor.client.core.responses import UPGRADING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
-    from anchor.client.sync_io import TimedSocket
+    from anchor.client import Watch
 
     ChangeCallback = Callable[..., None]  # ``UiQueue.put``
 
@@ -37,9 +31,6 @@ MAX_LINES, MAX_BYTES = 300, 256 << 10
 """If more than this arrives within a second, the watch pauses for ``PAUSE_SECONDS``."""
 
 PAUSE_SECONDS = 2.0
-
-READ_TIMEOUT_SECONDS = 15.0
-"""A node sends progress every 5 s. After this long without any, the watch starts afresh."""
 
 RETRY_SECONDS = 1.0
 NO_WATCH_SECONDS = 60.0
@@ -52,6 +43,26 @@ class KeysChanged:
 
     prefix: bytes
     keys: tuple[bytes, ...] | None
+
+
+class _ReloadNeededError(Exception):
+    """The view should reload its keys instead of reading this watch."""
+
+
+class _StreamCheck:
+    """Limits a stream before it is parsed, because one revision can have any number of changes."""
+
+    def __init__(self) -> None:
+        self._second_ends_at, self._lines, self._size_bytes = 0.0, 0, 0
+
+    def __call__(self, chunk: bytes) -> None:
+        if (now := time.monotonic()) >= self._second_ends_at:
+            self._second_ends_at, self._lines, self._size_bytes = now + 1.0, 0, 0
+        self._lines += chunk.count(b"\n")
+        self._size_bytes += len(chunk)
+        lacks_revision = chunk.isspace()  # It may be that of a cluster that was replaced.
+        if lacks_revision or self._lines > MAX_LINES or self._size_bytes > MAX_BYTES:
+            raise _ReloadNeededError
 
 
 class WatchThread:
@@ -70,77 +81,61 @@ class WatchThread:
         self._woke_at = 0.0
         self._delays = Delays(RETRY_SECONDS, 4 * RETRY_SECONDS)
         self._stopped = threading.Event()
-        self._socket: TimedSocket | None = None
+        self._watch: Watch | None = None
         threading.Thread(target=self._run, daemon=True, name=f"{endpoint} watch").start()
 
     def stop(self) -> None:
         """Stop the watch without waiting for its thread."""
         self._stopped.set()
-        if self._socket is not None:
-            self._socket.abort()
+        if self._watch is not None:
+            self._watch.close()
 
     def _run(self) -> None:
         while not self._stopped.is_set():
-            pause_seconds = None
             try:
-                pause_seconds = self._read_stream()
-            except TimeoutError:
-                self.since = None  # the revision may be from a cluster that was replaced
-            except (OSError, NotSent, ClientError, http.client.HTTPException, *PARSE_ERRORS):
-                pass  # a broken connection, or not an anchor node; resume later
-            self._stopped.wait(self._delays.next() if pause_seconds is None else pause_seconds)
+                self._read_changes()
+            except Compacted:
+                self.since = None
+            except _ReloadNeededError:
+                self._poll(times=1)
+            except Refused as error:
+                if error.status == HTTPStatus.FORBIDDEN:  # The user may read only some of the keys.
+                    self._poll(times=round(NO_WATCH_SECONDS / PAUSE_SECONDS))
+                elif error.status == HTTPStatus.NOT_FOUND or error.code == UPGRADING:
+                    self._stopped.wait(NO_WATCH_SECONDS)
+                else:
+                    self._stopped.wait(self._delays.next())
+            except ClientError:
+                self._stopped.wait(self._delays.next())
 
-    def _read_stream(self) -> float:
-        """Read one watch stream, and return the seconds to wait before the next."""
-        with Client([self.endpoint], sessions=False) as client:  # finds the CA and the credentials
-            connection = client.connect(client.endpoints[0], READ_TIMEOUT_SECONDS)
-        with closing(connection):
-            self._socket = connection.timed
+    def _read_changes(self) -> None:
+        """Report changes until the watch is stopped. The client resumes a broken stream."""
+        with (
+            Client([self.endpoint], sessions=False) as client,
+            client.watch(prefix=self.prefix, since=self.since, on_quiet=self._advance) as watch,
+        ):
+            watch._source.check_chunk = _StreamCheck()  # noqa: SLF001 - not for applications
+            self._watch = watch
             if self._stopped.is_set():
-                return 0.0
-            parameters = {"prefix": self.prefix, "since": self.since}
-            query = urlencode(
-                {name: value for name, value in parameters.items() if value is not None}
-            )
-            connection.send_request(Request("GET", f"/watch?{query}"), _read_deadline())
-            response = connection.getresponse()
-            if response.status == http.client.NOT_FOUND:
-                return NO_WATCH_SECONDS
-            if response.status == http.client.FORBIDDEN:
-                connection.close()
-                return self._poll()
-            if response.status != http.client.OK:
-                return self._retry_delay(json.loads(response.read(1 << 16)).get("code"))
+                return
             self._delays.reset()
-            if self.since is None:
-                self.since = int(response.headers["X-Revision"])
-                # Earlier changes were not observed.
+            if self.since is None:  # Earlier changes were not observed.
+                self._advance(watch.revision)
                 self._notify(KeysChanged(self.prefix, None))
-            for line in _limited_lines(response):
-                connection.timed.deadline = _read_deadline()
-                event = json.loads(line)
-                if "error" in event:
-                    return self._retry_delay(event["error"])
-                self._on_event(event)
-        self.since = None
-        self._notify(KeysChanged(self.prefix, None))
-        return PAUSE_SECONDS
+            for change in watch:
+                self._advance(watch.revision)
+                self._notify(KeysChanged(self.prefix, (change.key,)))
 
-    def _poll(self) -> float:
-        """Have the view reload for a while, because the user may not watch the whole prefix."""
+    def _advance(self, revision: int) -> None:
+        self.since = revision
+
+    def _poll(self, times: int) -> None:
+        """Have the view reload at intervals. The next watch starts at the current revision."""
         self.since = None
-        for _ in range(round(NO_WATCH_SECONDS / PAUSE_SECONDS)):
+        for _ in range(times):
+            self._notify(KeysChanged(self.prefix, None))
             if self._stopped.wait(PAUSE_SECONDS):
                 break
-            self._notify(KeysChanged(self.prefix, None))
-        return 0.0
-
-    def _on_event(self, event: dict[str, Any]) -> None:
-        if "more" not in event:  # otherwise the revision is incomplete
-            self.since = int(event["revision"])
-        if "key" in event:
-            keys = (bytes_of(event["key"], event.get("key_encoding", "utf-8")),)
-            self._notify(KeysChanged(self.prefix, keys))
 
     def _notify(self, change: KeysChanged) -> None:
         now = time.monotonic()
@@ -148,38 +143,6 @@ class WatchThread:
         if wakes:
             self._woke_at = now
         self._callback(change, wakes=wakes)
-
-    def _retry_delay(self, code: object) -> float:
-        if code == "compacted" and self.since is not None:
-            self.since = None
-            return 0.0
-        return NO_WATCH_SECONDS if code == "upgrade_in_progress" else self._delays.next()
-
-
-def _read_deadline() -> float:
-    return clock() + READ_TIMEOUT_SECONDS
-
-
-def _limited_lines(response: http.client.HTTPResponse) -> Iterator[bytes]:
-    """Yield lines until the rate limit is exceeded; raises OSError if the stream ends.
-
-    Whitespace means that the node has not reached the start revision, and counts as a timeout.
-    """
-    second_ends_at, lines, size_bytes = 0.0, 0, 0
-    while lines < MAX_LINES and size_bytes < MAX_BYTES:
-        if response.length != 0 and response.peek(1)[:1].isspace():
-            raise TimeoutError
-        line = response.readline(MAX_BYTES)
-        if not line.endswith(b"\n"):
-            if len(line) >= MAX_BYTES:  # http.client may return more than was requested
-                return
-            raise ConnectionError
-        now = time.monotonic()
-        if now >= second_ends_at:
-            second_ends_at, lines, size_bytes = now + 1.0, 0, 0
-        lines += 1
-        size_bytes += len(line)
-        yield line
 
 
 class KeyWatch:

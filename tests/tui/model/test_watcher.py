@@ -11,7 +11,7 @@ import pytest
 
 from anchor.tui.model import watcher
 from anchor.tui.model.watcher import MAX_LINES, KeysChanged, KeyWatch, WatchThread
-from tests.client.fakes import FakeNode, Reply, problem
+from tests.client.fakes import FakeNode, Reply, json_reply, problem
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -42,15 +42,15 @@ def stream(*lines: Mapping[str, object], revision: int = 5) -> Reply:
 
 def put(revision: int, key: str, **more: object) -> dict[str, object]:
     """Return a put event."""
-    return {"revision": revision, "type": "put", "key": key, "value": "x", **more}
+    numbers = dict.fromkeys(("revision", "create_index", "mod_index"), revision)
+    return {"type": "put", "key": key, "value": "x", "version": 1, **numbers, **more}
 
 
 @contextmanager
 def watching(*replies: Reply) -> Iterator[tuple[FakeNode, ChangeLog]]:
     """Watch ``a/`` on a node that gives these replies in order, repeating the last."""
     log = ChangeLog()
-    with FakeNode(lambda _: remaining.pop(0) if len(remaining) > 1 else remaining[0]) as node:
-        remaining = list(replies)
+    with FakeNode(list(replies)) as node:
         thread = WatchThread(node.endpoint, b"a/", log)
         try:
             yield node, log
@@ -69,8 +69,8 @@ def test_a_watch_resumes_from_the_last_complete_revision() -> None:
     """It first reports that any key may have changed before it started."""
     lines = put(6, "a/1"), {"revision": 8}, put(9, "YS8y", key_encoding="base64", more=True)
     with watching(stream(*lines), stream(put(9, "a/2"))) as (node, log):
-        assert [log.next() for _ in range(4)] == [None, ["a/1"], ["a/2"], ["a/2"]]
-    assert [seen.target for seen in node.all_seen[:2]] == [
+        assert [log.next() for _ in range(3)] == [None, ["a/1"], ["a/2"]]
+    assert [seen.target for seen in node.seen[:2]] == [
         "/watch?prefix=a%2F", "/watch?prefix=a%2F&since=8",
     ]  # fmt: skip
 
@@ -79,16 +79,18 @@ def test_a_watch_restarts_if_the_node_has_not_reached_its_revision() -> None:
     """The node signals that with whitespace."""
     waiting = Reply(200, b" ", {"X-Revision": "6"})
     with watching(stream(put(6, "a/1")), waiting, stream(revision=3)) as (node, log):
-        assert [log.next() for _ in range(3)] == [None, ["a/1"], None]
-    assert "since" not in node.all_seen[2].target
+        assert [log.next() for _ in range(4)] == [None, ["a/1"], None, None]
+    assert "since" not in node.seen[2].target
 
 
 @pytest.mark.parametrize("is_at_once", [True, False])
 def test_a_watch_restarts_after_compaction(*, is_at_once: bool) -> None:
-    compacted = problem(410, "compacted") if is_at_once else stream({"error": "compacted"})
-    with watching(stream(put(6, "a/1")), compacted, stream(revision=70)) as (node, log):
+    ending = [] if is_at_once else [{"error": "compacted"}]
+    compacted = json_reply({"code": "compacted", "oldest_revision": 70}, 410)
+    replies = stream(put(6, "a/1"), *ending), compacted, stream(revision=70)
+    with watching(*replies) as (node, log):
         assert [log.next() for _ in range(3)] == [None, ["a/1"], None]
-    assert "since" not in node.all_seen[2].target
+    assert "since" not in node.seen[2].target
 
 
 @pytest.mark.parametrize(
@@ -103,25 +105,32 @@ def test_a_node_without_watches_is_retried_after_the_long_delay(
         assert log.next() is None
 
 
-@pytest.mark.parametrize("is_long", [True, False])
-def test_too_many_changes_pause_the_watch_and_invalidate_all_keys(*, is_long: bool) -> None:
-    lines = [put(6, "a/1", value="x" * 1_000_000)] if is_long else [put(6, "a/1")] * 5000
+@pytest.mark.parametrize(
+    "lines",
+    [
+        [put(6, "a/1", value="x" * 1_000_000)],
+        [put(6, "a/1")] * 5000,
+        [put(6, "a/1", more=True)] * 5000,
+    ],
+    ids=["a large value", "many revisions", "a large revision"],
+)
+def test_too_many_changes_pause_the_watch_and_invalidate_all_keys(lines: list[dict]) -> None:
     with watching(stream(*lines), stream(revision=9000)) as (node, log):
         log.next()
         count = 0
         while log.next() is not None:
             count += 1
-        assert count == (0 if is_long else MAX_LINES)
+        assert count <= MAX_LINES
         assert log.next() is None
-    assert "since" not in node.all_seen[1].target
+    assert "since" not in node.seen[1].target
 
 
 def test_the_revision_carries_over_to_another_node_but_not_to_another_prefix() -> None:
     log = ChangeLog()
     key_watch = KeyWatch(log)
     with (
-        FakeNode(lambda _: stream(put(8, "a/1"))) as one,
-        FakeNode(lambda _: stream(put(9, "a/2"))) as other,
+        FakeNode(stream(put(8, "a/1"))) as one,
+        FakeNode(stream(put(9, "a/2"))) as other,
     ):
         key_watch.watch(one.endpoint, b"a/")
         assert [log.next(), log.next()] == [None, ["a/1"]]
@@ -132,6 +141,6 @@ def test_the_revision_carries_over_to_another_node_but_not_to_another_prefix() -
         while log.next() is not None:
             pass
         key_watch.stop()
-    targets = [seen.target for seen in other.all_seen]
+    targets = [seen.target for seen in other.seen]
     assert targets[0] == "/watch?prefix=a%2F&since=8"
     assert "/watch?prefix=b%2F" in targets
