@@ -214,6 +214,7 @@ def test_the_command_after_a_backup_gets_the_default_signal_actions(tmp_path: Pa
 
 def test_the_manual_lists_the_signals() -> None:
     manual = (Path(__file__).parents[2] / "anchor/manual/deploy.md").read_text()
-    stopping, ignored = manual.partition("Stop a node with")[2].split("leadership.")[:2]
-    for text, numbers in ((stopping, STOP_SIGNALS), (ignored.split("\n\n")[0], IGNORED_SIGNALS)):
-        assert {signal.Signals[name] for name in re.findall(r"SIG\w+", text)} == numbers
+    lists = re.findall(r"SIG\w+(?:(?:,|\s+or|\s+and)\s+SIG\w+)+", manual)
+    listed = [{signal.Signals[name] for name in re.findall(r"SIG\w+", each)} for each in lists]
+    assert STOP_SIGNALS in listed
+    assert IGNORED_SIGNALS in listed

@@ -98,7 +98,7 @@ def test_timed_out_waiter_learns_the_holder_and_leaves_no_entry(cluster: Cluster
 def test_waiter_that_times_out_as_the_lock_is_released_acquires_it(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It used to get an error that named itself as the holder."""
+    """The waiter must not get an error that names itself as the holder."""
     read_holders = LockQueue.read_holders
 
     async def read_after_release(lines: LockQueue) -> tuple[Entry | None, list[bytes]]:

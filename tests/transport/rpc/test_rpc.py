@@ -488,10 +488,11 @@ def test_connections_with_only_silent_calls_are_evicted_too() -> None:
 
 def test_connection_accepted_just_before_stop_is_closed() -> None:
     with echo_server() as (_, server):
-        server.stop(0.0)
         ours, theirs = socket.socketpair()
         with ours, theirs, gevent.Timeout(5):
-            server._serve_connection(ours, ("127.0.0.1", 1))
+            server._listener.do_handle(ours, ("127.0.0.1", 1))  # Its greenlet has yet to run.
+            server.stop(0.0)
+            assert theirs.recv(1) == b""
 
 
 def test_server_stops_reading_from_a_client_that_does_not_read(
