@@ -161,6 +161,7 @@ class Reporter:
             "interval_seconds": scheduler.options.interval_seconds,
             "age_seconds": None if newest is None else time.time() - newest.started_at,
             "failures": failures,
+            "directory_errno": scheduler.directory_errno,
             "newest": None if newest is None else newest.name,
             "recipients": scheduler.options.fingerprint,
             "keys": str(scheduler.keys),

@@ -72,6 +72,7 @@ class BackupScheduler:
     ) -> None:
         self.options = options = host.backups
         self.failures = BackupFailures(host.events, options.description)
+        self.directory_errno: int | None = None  # why the last listing of a directory failed
         self.location_memory = LocationMemory(host.directory, options.address, self.failures)
         self.choice_check = ChoiceCheck(str(options.location))
         self.archive: ContinuousBackup | None = None  # set by the node, if that is enabled
@@ -254,10 +255,15 @@ class BackupScheduler:
             call = partial(_list_or_error, directory, timeline, self._host.raft.id)
             self._pending_listing = gevent.get_hub().threadpool.spawn(call)
         self._pending_listing.wait(LIST_TIMEOUT_SECONDS)
+        self.directory_errno = None
         if not self._pending_listing.ready():
             return "it does not respond"
-        listing: BackupListing | str = self._pending_listing.get()
+        listing: BackupListing | OSError = self._pending_listing.get()
         self._pending_listing = None
+        if isinstance(listing, OSError):
+            self.directory_errno = listing.errno
+            hint = "; create or mount it" if isinstance(listing, FileNotFoundError) else ""
+            return f"{listing.strerror or listing}{hint}"
         return listing
 
     def _store_listing(self, listing: BackupListing) -> None:
@@ -346,10 +352,9 @@ class BackupScheduler:
         self._host.events.emit("snapshot", f"ran {options.command[0]} after {task.address}")
 
 
-def _list_or_error(directory: Path, timeline: str, node_id: str) -> BackupListing | str:
-    """Return the reason for an error, because gevent's thread pool would print an exception."""
+def _list_or_error(directory: Path, timeline: str, node_id: str) -> BackupListing | OSError:
+    """Return an error instead of raising it, because gevent's thread pool would print it."""
     try:
         return list_backups(directory, timeline, node_id, time.time())
     except OSError as error:
-        hint = "; create or mount it" if isinstance(error, FileNotFoundError) else ""
-        return f"{error.strerror or error}{hint}"
+        return error.with_traceback(None)  # Its frames would form a reference cycle.

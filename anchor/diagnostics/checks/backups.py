@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from anchor.conventions.units import format_duration
 from anchor.diagnostics.deployments import Variable, client_command, deployment_of, word
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
-from anchor.settings import S3_SCHEME
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster
@@ -38,7 +38,7 @@ def check_backups(cluster: Cluster) -> list[Finding]:
             Result.WARN if step == "retention" else Result.FAIL,
             f"on {member_id}, {failure}",
             [member_id],
-            _repair(cluster, member_id, step, failure),
+            _repair(cluster, member_id, step),
         )
         for member_id, backup in backups.items()
         for step, failure in backup["failures"].items()
@@ -104,7 +104,7 @@ def _check_keys(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
     return [Finding(result, message, members, Fix(advice, deployment.restart()))]
 
 
-def _repair(cluster: Cluster, member_id: str, step: str, failure: str) -> Fix:
+def _repair(cluster: Cluster, member_id: str, step: str) -> Fix:
     deployment = deployment_of(cluster, member_id)
     if step == "command":
         advice = f"Set BACKUP_THEN to a command that works. {deployment.restart_advice}"
@@ -118,11 +118,13 @@ def _repair(cluster: Cluster, member_id: str, step: str, failure: str) -> Fix:
             f"trying. {deployment.restart_advice}"
         )
         return Fix(advice, deployment.restart({"backup-keep": str(MAX_KEPT)}))
-    location = cluster.documents[member_id]["launch"]["settings"].get("backup-to", S3_SCHEME)
-    if not location.startswith(S3_SCHEME) and failure.endswith("create or mount it"):
+    document = cluster.documents[member_id]
+    cause = (document["backup"] or {}).get("directory_errno")  # Versions up to 0.6.0 lack it.
+    location = document["launch"]["settings"].get("backup-to")
+    if cause == errno.ENOENT and location:
         advice = f"On the host of {member_id}, mount the directory, or create it as the node's user"
         return Fix(advice, f"mkdir -p {word(location)}")
-    if failure.endswith("is not mounted; mount it"):
+    if cause == errno.ENODEV:  # from ``mounts.check_mounted``
         return Fix(f"On the host of {member_id}, mount the storage", "sudo mount -a")
     advice = f"Repair the location, or set BACKUP_TO to another one. {deployment.restart_advice}"
     return Fix(advice, deployment.restart({"backup-to": Variable("BACKUP_TO")}))
@@ -140,7 +142,7 @@ def check_archive(cluster: Cluster) -> list[Finding]:
     is_late = lag_seconds > MAX_ARCHIVE_LAG_SECONDS
     message = f"the archive is {format_duration(lag_seconds)} behind"
     if failing := [i for i, archive in archives.items() if archive["failure"]]:
-        fix = _repair(cluster, failing[0], "archive", "")
+        fix = _repair(cluster, failing[0], "archive")
         message = f"on {failing[0]}, {archives[failing[0]]['failure']}"
         return [Finding(Result.FAIL if is_late else Result.WARN, message, failing, fix)]
     if awaited := archives[freshest]["waiting_for"]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import stat
 import threading
 from types import SimpleNamespace
@@ -132,8 +133,10 @@ def test_outage_that_continuous_backup_has_logged_is_not_logged_again(make_harne
     harness.directory.rmdir()
     assert not backups._refresh_listing()
     assert "create or mount it" in str(backups.failures)
+    assert backups.directory_errno == errno.ENOENT
     harness.directory.mkdir()
     assert backups._refresh_listing()
+    assert backups.directory_errno is None
     assert (str(backups.failures), harness.messages) == ("", [])
 
     harness.directory.rmdir()

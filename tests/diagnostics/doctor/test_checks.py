@@ -1,5 +1,6 @@
 """The checks as functions of reports: thresholds, rare states, and every deployment's commands."""
 
+import errno
 import re
 from dataclasses import replace
 
@@ -277,3 +278,16 @@ def test_the_deployment_is_recognized(monkeypatch, tmp_path):
     pod = {"KUBERNETES_SERVICE_HOST": "set", "POD_NAME": "a-0"}
     found = [launch_of(f"--config={config}", **each) for each in ({}, {"INVOCATION_ID": "1"}, pod)]
     assert [each["deployment"] for each in found] == ["process", "systemd", "kubernetes"]
+
+
+@pytest.mark.parametrize(
+    ("cause", "command"),
+    [(errno.ENOENT, "mkdir -p /b"), (errno.ENODEV, "sudo mount -a"), (None, "BACKUP_TO")],
+)
+def test_the_fix_for_a_backup_directory_follows_from_its_errno(cause, command):
+    changes = {
+        "node1.backup.failures": {"folder": "why"},
+        "node1.backup.directory_errno": cause,
+        "node1.launch.settings.backup-to": "/b",
+    }
+    assert command in str(problems(changes))
