@@ -36,6 +36,7 @@ PATHS = {  # the longest path that matches decides
     "tests/console/keys/test_review.py": SYSTEM,
     "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,
+    "tests/console/test_shared_rules.py": SYSTEM,
     "tests/console/test_views.py": SYSTEM,
     "tests/discovery/test_proxies.py": SYSTEM,
     "tests/discovery/test_readers.py": EXTENDED,

@@ -1,4 +1,5 @@
 // Plans the undo of one revision, by the rules of the command line (anchor/cli/undo).
+// tests/console/test_shared_rules.py runs both against the same cases.
 
 import { getJson } from "../../lib/api.js";
 import { toBytes } from "../../lib/bytes.js";

@@ -1,5 +1,6 @@
 // Combines the recorded states of a rollout, as `host_states` in anchor/conventions/rollouts.py
 // does. It reads no configuration: a record is out of date once a host reports later keys.
+// tests/console/test_shared_rules.py runs both against the same cases.
 
 /** Return whether the rollout has failed on a host. */
 export function isObstacle({ state, attempt }) {
