@@ -74,14 +74,18 @@ _LINE_END = re.compile("[\r\n\0]")
 class ExchangeError(Unreachable):
     """One attempt got no response. The retry logic decides what that means for a write."""
 
-    def __init__(self, message: str = "", *, certificate: str = "") -> None:
+    def __init__(
+        self, message: str = "", *, certificate: str = "", errno: int | None = None
+    ) -> None:
         super().__init__(message)
         self.certificate = certificate
+        self.errno = errno
 
     def to_unreachable(self) -> Unreachable:
         """Return the error for the client's caller."""
         error = Unreachable(str(self))
         error.certificate = self.certificate
+        error.errno = self.errno
         error._is_provisional = isinstance(self, NotResolved)  # noqa: SLF001 - not for applications
         return error
 
@@ -505,7 +509,8 @@ def connecting(endpoint: str) -> Iterator[None]:
     except TimeoutError:
         raise NotSent(f"{endpoint} did not respond in time") from None
     except (OSError, UnicodeError) as error:
-        raise NotSent(f"{endpoint}: {describe_error(error)}") from None
+        errno = getattr(error, "errno", None)
+        raise NotSent(f"{endpoint}: {describe_error(error)}", errno=errno) from None
 
 
 def _is_stale(connection: Connection) -> bool:

@@ -51,6 +51,7 @@ class Unreachable(ClientError):  # noqa: N818 - reads better in an except
     """
 
     certificate = ""
+    errno: int | None = None  # of the attempt to connect, if known
     _is_provisional = False  # a DNS lookup was still running, so a later error says more
 
 

@@ -6,7 +6,7 @@ import datetime as dt
 import math
 from typing import Any
 
-from anchor.tui.model.cluster import Sample, build_cluster
+from anchor.tui.model.cluster import FailureCause, Sample, build_cluster
 from anchor.tui.model.rates import ClusterRates
 from anchor.tui.model.status import Event, parse_events, parse_status
 from anchor.tui.model.view_model import ViewModel
@@ -83,6 +83,7 @@ def samples(
                 received_at=NOW - (seconds or 0.2),
                 failing_since=None if seconds is None else NOW - seconds,
                 error="" if seconds is None else "connection refused",
+                cause=FailureCause.OTHER if seconds is None else FailureCause.NOT_LISTENING,
             )
         )
     return result

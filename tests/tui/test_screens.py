@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.tui.model.cluster import Sample, build_cluster
+from anchor.tui.model.cluster import FailureCause, Sample, build_cluster
 from anchor.tui.model.expiry import KeyExpiry
 from anchor.tui.model.view_model import ViewModel
 from anchor.tui.themes import to_ascii
@@ -137,7 +137,12 @@ def test_any_size_can_be_drawn(name: str) -> None:
 
 
 def test_a_permission_error_is_shown_as_access_denied() -> None:
-    denied = Sample("a:1", failing_since=1.0, error="forbidden: the user u has no permission to")
+    denied = Sample(
+        "a:1",
+        failing_since=1.0,
+        error="forbidden: the user u has no permission to",
+        cause=FailureCause.DENIED,
+    )
     model = ViewModel(clusters.NOW, clusters.CLOCK, build_cluster([denied], clusters.NOW))
     assert banner_lines(model)[0] == "Access denied"
     assert "--token-file" in banner_lines(model)[1]

@@ -20,13 +20,19 @@ if TYPE_CHECKING:
     from anchor.conventions.quorum import Quorum, WitnessStatus
     from anchor.tui.model.status import Peer, Status
 
-REFUSED = "connection refused"
-"""The end of the client's error message when the host is up but no node is listening."""
 
 NOT_VOTING = frozenset({"learner", "joining", "removed"})
 
 CATCHING_UP_ENTRIES = 1000
 """A member that lags by more entries than this is shown as catching up."""
+
+
+class FailureCause(enum.Enum):
+    """Why a poll failed."""
+
+    NOT_LISTENING = enum.auto()  # The host is up, and refuses the connection.
+    DENIED = enum.auto()
+    OTHER = enum.auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +46,7 @@ class Sample:
     failing_since: float | None = None
     """When polls began to fail; None while they succeed."""
     error: str = ""
+    cause: FailureCause = FailureCause.OTHER
     member_id: str = ""
     """The member expected at a discovered endpoint; empty for an endpoint given by the user."""
 
@@ -51,7 +58,7 @@ class Sample:
     @property
     def is_gone(self) -> bool:
         """Whether the node has certainly stopped, whatever its peers still report."""
-        return self.failing_since is not None and self.error.endswith(REFUSED)
+        return self.failing_since is not None and self.cause is FailureCause.NOT_LISTENING
 
 
 class MemberState(enum.Enum):

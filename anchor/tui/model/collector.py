@@ -46,9 +46,11 @@ class Collector:
                     known, status=status, received_at=at, failing_since=None, error=""
                 )
                 self._rates.record(status.node_id, at, status.requests)
-            case PollFailed(endpoint, at, error):
+            case PollFailed(endpoint, at, error, cause):
                 since = at if known.failing_since is None else known.failing_since
-                self._samples[endpoint] = replace(known, failing_since=since, error=error)
+                self._samples[endpoint] = replace(
+                    known, failing_since=since, error=error, cause=cause
+                )
                 if known.status is not None:
                     self._rates.mark_unreachable(known.status.node_id)
             case EventsReceived(endpoint, events):

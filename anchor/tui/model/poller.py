@@ -7,14 +7,16 @@ unreachable. Results go to a thread-safe callback.
 
 from __future__ import annotations
 
+import errno
 import threading
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.client import Client, ClientError, Refused
+from anchor.client import Client, ClientError, Refused, Unreachable
 from anchor.client.core.backoff import Delays
 from anchor.client.core.responses import is_overload
+from anchor.tui.model.cluster import FailureCause
 from anchor.tui.model.status import Event, Status, parse_events, parse_status
 
 if TYPE_CHECKING:
@@ -51,6 +53,7 @@ class PollFailed:
     endpoint: str
     at: float
     error: str
+    cause: FailureCause = FailureCause.OTHER
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +104,9 @@ class Poller:
             except ClientError as error:
                 seconds = delays.next()
                 self._reachable.clear()
-                self._callback(PollFailed(self.endpoint, time.monotonic(), str(error)))
+                self._callback(
+                    PollFailed(self.endpoint, time.monotonic(), str(error), _cause_of(error))
+                )
             else:
                 delays.reset()
                 # Polls are aligned, so that a frame shows all nodes at one instant.
@@ -137,6 +142,14 @@ class Poller:
                 self._callback(EventsReceived(self.endpoint, events))
             else:
                 self._stopped.wait(POLL_SECONDS)  # a stopping node responds at once; do not spin
+
+
+def _cause_of(error: ClientError) -> FailureCause:
+    if isinstance(error, Refused) and error.code in {"unauthenticated", "forbidden"}:
+        return FailureCause.DENIED
+    if isinstance(error, Unreachable) and error.errno == errno.ECONNREFUSED:
+        return FailureCause.NOT_LISTENING
+    return FailureCause.OTHER
 
 
 class PollerGroup:

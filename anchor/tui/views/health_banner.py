@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration
 from anchor.tui.canvas import Style
-from anchor.tui.model.cluster import Cluster, Health
+from anchor.tui.model.cluster import Cluster, FailureCause, Health
 from anchor.tui.text import clip
 from anchor.tui.widgets import (
     NUMERALS,
@@ -53,9 +53,6 @@ def _numeral(cluster: Cluster) -> str:
             return "!"
 
 
-_DENIAL_CODES = ("unauthenticated", "forbidden")  # error codes at the start of a message
-
-
 def banner_lines(model: ViewModel) -> tuple[str, str, str]:
     """Return the banner's lines: the headline, its consequence and the details."""
     cluster = model.cluster
@@ -78,7 +75,7 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
             return (*_describe_lost_quorum(cluster), reason)
         case Health.BOOTSTRAPPING:
             return "No cluster yet", "Nodes look for each other", "None of them has a vote"
-        case _ if any(sample.error.startswith(_DENIAL_CODES) for sample in cluster.unreachable):
+        case _ if any(sample.cause is FailureCause.DENIED for sample in cluster.unreachable):
             return (
                 "Access denied",
                 "Permission to see the state is required; give a token with --token-file",

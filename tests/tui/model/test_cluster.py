@@ -9,6 +9,7 @@ import pytest
 
 from anchor.tui.model.cluster import (
     Cluster,
+    FailureCause,
     Health,
     MemberState,
     Sample,
@@ -27,11 +28,11 @@ def cluster_with(leader_id: str | None, **down: float) -> Cluster:
     return build_cluster(samples(leader_id, THREE, down), NOW)
 
 
-def samples_with_unreachable(node_id: str, seconds: float, error: str) -> list[Sample]:
+def samples_with_unreachable(node_id: str, seconds: float, cause: FailureCause) -> list[Sample]:
     """Return samples in which one node is unreachable but its peers report it as connected."""
     endpoint = f"10.0.0.{node_id[4:]}:8001"
     return [
-        replace(each, failing_since=NOW - seconds, error=error)
+        replace(each, failing_since=NOW - seconds, cause=cause)
         if each.endpoint == endpoint
         else each
         for each in samples("node2", THREE)
@@ -55,7 +56,7 @@ def test_health_and_fault_tolerance(
 
 
 def test_a_dead_leader_is_not_shown_as_leader_although_peers_still_name_it() -> None:
-    cluster = build_cluster(samples_with_unreachable("node2", 0.3, "connection refused"), NOW)
+    cluster = build_cluster(samples_with_unreachable("node2", 0.3, FailureCause.NOT_LISTENING), NOW)
     assert cluster.leader_id is None
     assert cluster.health is Health.LEADERLESS
     member = cluster.member("node2")
@@ -71,7 +72,7 @@ def test_a_dead_leader_is_not_shown_as_leader_although_peers_still_name_it() -> 
 def test_a_member_that_never_responded_is_down_since_its_last_contact_with_a_peer(
     contacts_ms: tuple[int | None, ...], text: str
 ) -> None:
-    polled = [Sample("c", failing_since=NOW, error="connection refused")]
+    polled = [Sample("c", failing_since=NOW, cause=FailureCause.NOT_LISTENING)]
     for node_id, contact_ms in zip(("node1", "node2"), contacts_ms, strict=True):
         report = status(node_id, "node1", {"node3": 0})
         report["peers"][0] |= {"connected": False, "last_contact_ms": contact_ms}
@@ -83,7 +84,7 @@ def test_a_member_that_never_responded_is_down_since_its_last_contact_with_a_pee
 
 def test_a_member_that_only_its_peers_reach_is_up() -> None:
     """It may be behind a firewall, and may even be the leader."""
-    cluster = build_cluster(samples_with_unreachable("node2", 60.0, "did not answer in time"), NOW)
+    cluster = build_cluster(samples_with_unreachable("node2", 60.0, FailureCause.OTHER), NOW)
     member = cluster.member("node2")
     assert member is not None
     assert member.state is MemberState.UNSEEN

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import queue
+import socket
 from typing import Any
 
-from anchor.client import Unreachable
+from anchor.client import Client, Unreachable
+from anchor.tui.model.cluster import FailureCause
 from anchor.tui.model.poller import (
     FAST_POLL_SECONDS,
     EventsReceived,
@@ -14,6 +16,7 @@ from anchor.tui.model.poller import (
     PollResult,
     StatusReceived,
 )
+from tests.client.fakes import FakeNode, problem
 
 TIMEOUT_SECONDS = 20.0
 
@@ -80,3 +83,23 @@ def test_event_polls_continue_from_the_last_number() -> None:
         results.get(timeout=TIMEOUT_SECONDS)
     poller.stop()
     assert node.event_requests[:2] == [0, 5]
+
+
+def cause_of_failure(endpoint: str) -> FailureCause:
+    results: queue.Queue[PollResult] = queue.Queue()
+    poller = Poller(endpoint, results.put, Client(endpoint, sessions=False))
+    try:
+        return results.get(timeout=TIMEOUT_SECONDS).cause
+    finally:
+        poller.stop()
+
+
+def test_a_failed_poll_has_its_cause(monkeypatch) -> None:
+    monkeypatch.setattr("anchor.tui.model.poller.STATUS_TIMEOUT_SECONDS", TIMEOUT_SECONDS)
+    with socket.socket() as bound:
+        bound.bind(("127.0.0.1", 0))
+        assert cause_of_failure(f"127.0.0.1:{bound.getsockname()[1]}") is FailureCause.NOT_LISTENING
+    with FakeNode(lambda _: problem(403, "forbidden")) as node:
+        assert cause_of_failure(node.endpoint) is FailureCause.DENIED
+    with FakeNode(lambda _: problem(404, "not_found")) as node:
+        assert cause_of_failure(node.endpoint) is FailureCause.OTHER
