@@ -26,8 +26,8 @@ from anchor.api.router import RawRouter
 from anchor.api.routes import create_routes
 from anchor.conventions.effects import Effect
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.gateway.encoding import encode_error
+from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.service import EtcdService
 from anchor.event_loop.request_trace import current_message
 from anchor.node.recorders.slow_requests import TOPIC, SlowLog, SlowRecorder

@@ -38,9 +38,7 @@ from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway.decoding import (
     MAX_BODY_BYTES,
-    PATHS,
     RoundedRequestError,
-    method_at,
     parse_request,
     parse_requests,
     too_large,
@@ -52,6 +50,7 @@ from anchor.etcd.gateway.encoding import (
     encode_stream_error,
     encode_stream_response,
 )
+from anchor.etcd.gateway.paths import PATHS, method_at
 from anchor.etcd.methods import WAITING_METHODS
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse

@@ -13,7 +13,7 @@ from anchor.backup.locations.backups import short_id
 from anchor.backup.segments import Segment, SegmentName, encode_segment, gap_name
 from anchor.backup.timelines import cluster_of
 from anchor.fsm import decode_batch
-from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
+from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, to_ms
 from anchor.raft import Entry, EntryKind
 
 if TYPE_CHECKING:

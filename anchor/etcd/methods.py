@@ -7,7 +7,7 @@ reading. The stream ends when the function returns or raises, not at the last re
 disconnects, its greenlet is killed with GreenletExit, so clean up in ``finally``. A method that
 streams only its responses takes its request with ``next(requests, DEFAULT)``.
 
-A new method needs a row here, a URL in ``gateway/decoding.py``, a requirement in
+A new method needs a row here, a URL in ``gateway/paths.py``, a requirement in
 :data:`anchor.security.access_policy.CALL_REQUIREMENTS`, and a function in ``service.py``.
 
 The server handles metadata. With ``hasleader: true`` it runs a streaming method inside

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.methods import AUTH_METHODS
 from anchor.etcd.services.auth import AuthService
-from anchor.etcd.services.cluster import ClusterService, HealthService
+from anchor.etcd.services.cluster import ClusterService
+from anchor.etcd.services.health import HealthService
 from anchor.etcd.services.kv import KvService
 from anchor.etcd.services.lease import LeaseService
 from anchor.etcd.services.locks import LockService

@@ -136,7 +136,6 @@ def _prefix_successor(stored_prefix: bytes) -> bytes:
     return kept[:-1] + bytes((kept[-1] + 1,))
 
 
-# --------------------------------------------------------------------- locks
 # Lists locks with their holders and waiters, derived from keys and sessions.
 #
 # To acquire the lock ``nightly``, a client opens a session and attaches the key ``nightly/<session

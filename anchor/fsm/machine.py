@@ -13,14 +13,13 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from anchor.fsm.apply.access import access_records, read_access_version
 from anchor.fsm.apply.batch import (
     EXPIRY_INTERVAL_MS,
     AppliedEntry,
     BatchOutcome,
     StagedEntries,
-    access_records,
     origin_records,
-    read_access_version,
 )
 from anchor.fsm.apply.context import NEVER_MS, Grace
 from anchor.fsm.apply.expiry_index import TtlQueueHead

@@ -183,7 +183,6 @@ class KeyReader:
             yield changes[-1][CHANGE_REVISION], later
 
 
-# --------------------------------------------------------------------- batches
 # Groups the records of a range into batches, so that later stages do no work for each key.
 
 Batch: TypeAlias = list[tuple[bytes, bytes]]

@@ -105,10 +105,6 @@ class WriteBuffer:
         self._size_bytes = self._sorted_changes = 0
 
 
-# --------------------------------------------------------------------- overlay
-# Iterates over a store merged with changes that have not been written to it yet.
-
-
 def iterate_with_overlay(iterate: Iterate, changes: Changes, prefix: bytes, start: bytes) -> Items:
     """Iterate over ``prefix`` from ``start`` as if ``changes`` were applied; None is a deletion."""
     start = max(prefix, start)

@@ -25,7 +25,7 @@ from anchor.conventions.protocols import (
     SESSIONS_PROTOCOL,
 )
 from anchor.fsm import EXPIRY_INTERVAL_MS, LIMITS_GRACE_SUFFIX, clock_suffix, wall_suffix
-from anchor.fsm.mvcc.records import MAX_ADVANCE_US
+from anchor.fsm.mvcc.clock_runs import MAX_ADVANCE_US
 from anchor.raft import Role
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ class LeaderClock:
 
 # The Unix time that a leader writes into its entries. It dates the history and nothing else.
 #
-# The time is written as the host reports it. :mod:`anchor.fsm.mvcc.records` deals with its
+# The time is written as the host reports it. :mod:`anchor.fsm.mvcc.clock_runs` deals with its
 # jumps.
 
 

@@ -26,7 +26,7 @@ TEMPORARY = {
     "etcd/services/watch.py: self._catch_up",
     "etcd/services/watch.py: self._remove_all",
     "etcd/services/watcher.py: self._tick",
-    "etcd/snapshot/writer.py: self._file.close",
+    "etcd/snapshot/external_sort.py: self._file.close",
     "node/snapshots/sending.py: self._serve",
     "node/witness/stores/cleaner.py: self._run",
     "system/child_process.py: self._reap",

@@ -19,7 +19,8 @@ from anchor.api.http.responses import (
     send,
 )
 from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
-from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION, ETCD_VERSION, health_failure
+from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION, ETCD_VERSION
+from anchor.etcd.services.health import health_failure
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Removed, WrongCluster
 from anchor.settings import VERSION

@@ -27,10 +27,11 @@ if TYPE_CHECKING:
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.consistency import Consistency
     from anchor.node.reads.context import ReadContext
-    from anchor.node.reads.downloads import BackupStream, PinnedState
+    from anchor.node.reads.downloads import BackupStream
     from anchor.node.reads.history import HistoryPage, HistoryRequest
     from anchor.node.reads.listing import EntryStream, KeyPage, ListedSession, LockPage
     from anchor.node.reads.lock_queues import QueueWatch
+    from anchor.node.reads.pinned_state import PinnedState
     from anchor.node.reads.queries import Reads
     from anchor.node.reads.scanner import Cursor
 

@@ -24,8 +24,8 @@ from anchor.api.http.wsgi import BODY_BYTES
 from anchor.api.net.connection import DISCONNECTED
 from anchor.api.net.streaming import StreamHandoff
 from anchor.etcd.errors import Code
-from anchor.etcd.gateway.decoding import PATHS
 from anchor.etcd.gateway.encoding import http_status
+from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.methods import TIMED_METHODS
 from anchor.event_loop.request_trace import Trace
 from anchor.fsm import Write, decode_command, prefix_end

@@ -19,7 +19,7 @@ from anchor.backup.segments import parse_segment_name
 from anchor.backup.survey import NO_HEAD, Head, Survey
 from anchor.backup.timelines import MARKER_SECONDS, Marker, number_of, timeline_id
 from anchor.event_loop.yielding import Yielder
-from anchor.fsm.mvcc.records import MAX_CLAMPED_US, to_ms
+from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, to_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

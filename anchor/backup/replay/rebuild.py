@@ -25,7 +25,7 @@ from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import LATEST, ArchiveError, describe_periods, index_of, point_of
 from anchor.backup.replay.scratch import ScratchState, scratch_store
 from anchor.fsm import FsmError, MalformedPayloadError, decode_batch
-from anchor.fsm.mvcc.records import MAX_CLAMPED_US, Run, find_run, next_time
+from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, Run, find_run, next_time
 from anchor.fsm.replay import NO_LIMIT
 from anchor.raft import EntryKind
 
@@ -216,7 +216,7 @@ def _apply(
 #
 # The names of the segments show where the clock was set back. Between two such places, times
 # increase, so each *stretch* has one candidate: the entry before the first later one. The rule of
-# :mod:`anchor.fsm.mvcc.records` chooses among the candidates, as it does in a running cluster.
+# :mod:`anchor.fsm.mvcc.clock_runs` chooses among the candidates, as it does in a running cluster.
 
 
 class _Piece(NamedTuple):

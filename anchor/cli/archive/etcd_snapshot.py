@@ -19,9 +19,10 @@ from anchor.conventions.protocols import (
 )
 from anchor.conventions.text import counted, printable
 from anchor.etcd.snapshot import embedded, state
+from anchor.etcd.snapshot.accounts import map_accounts
 from anchor.etcd.snapshot.bbolt import Database, SnapshotError
-from anchor.etcd.snapshot.reader import SnapshotReader, count_keys, counting_passes, summarize
-from anchor.etcd.snapshot.state import map_accounts
+from anchor.etcd.snapshot.reader import SnapshotReader
+from anchor.etcd.snapshot.summary import count_keys, counting_passes, summarize
 from anchor.fsm.mvcc.revision_bump import revision_after_restore
 from anchor.raft import Configuration, Member
 from anchor.settings import MAX_VALUE_BYTES, Settings
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
     from anchor.backup.restore import InitialMember
-    from anchor.etcd.snapshot.reader import KeyStatistics, Summary
+    from anchor.etcd.snapshot.summary import KeyStatistics, Summary
     from anchor.storage.state.database import RocksState
 
 

@@ -132,10 +132,6 @@ def _write_bytes(value: bytes) -> str:
     return f'"{b2a_base64(value, newline=False).decode()}"'
 
 
-# --------------------------------------------------------------------- streaming
-# Writes a large response as JSON, in chunks.
-
-
 def encode_large_response(response: LargeResponse) -> ResponseStream:
     """Return the JSON of ``encode_response`` as a stream of chunks."""
     sections: list[Section] = []
@@ -173,9 +169,6 @@ def _keys_to_json(block: bytes) -> bytes:
 def _key_values_to_json(block: bytes) -> bytes:
     return ",".join(map(write_key_value, pb.RangeResponse.FromString(block).kvs)).encode()
 
-
-# --------------------------------------------------------------------- errors
-# Encodes errors as the gateway does: an HTTP status and a JSON body with the gRPC code.
 
 _HTTP_STATUS = {
     Code.OK: 200,

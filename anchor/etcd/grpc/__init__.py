@@ -18,6 +18,7 @@ when the client cancels the call or disconnects.
 ``writer.py``           sends responses fairly, at the speed at which the client reads them
 ``resources.py``        the memory budgets that all connections share, and the write throttle
 ``call.py``             the state of one call
+``request_head.py``     validates and parses the headers of a request
 ``request_body.py``     the length, the gzip compression and the queue of a call's requests
 ``http_bridge.py``      passes requests that are not gRPC to the HTTP/1.1 server
 ``frames.py``           encodes responses as frames

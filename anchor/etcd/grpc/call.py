@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from gevent.event import Event
     from google.protobuf.message import Message
 
-    from anchor.etcd.grpc.frames import RequestHead
     from anchor.etcd.grpc.request_body import BodyQueue, RequestQueue
+    from anchor.etcd.grpc.request_head import RequestHead
     from anchor.event_loop.budget import Budget
 
 NEVER = math.inf

@@ -26,9 +26,9 @@ from gevent.event import Event
 from anchor.etcd.errors import Code
 from anchor.etcd.grpc.call import KEEP_ALIVE, NEVER
 from anchor.etcd.grpc.flow_control import CONNECTION_WINDOW, STREAM_WINDOW, ReceiveFlowControl
-from anchor.etcd.grpc.frames import MAX_HEADER_BYTES, parse_request_headers
 from anchor.etcd.grpc.read_turns import BEHIND_SECONDS
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
+from anchor.etcd.grpc.request_head import MAX_HEADER_BYTES, parse_request_headers
 from anchor.etcd.grpc.writer import ResponseMemory
 from anchor.event_loop.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
 from anchor.http2 import frames
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.etcd.grpc.call import Call
-    from anchor.etcd.grpc.frames import Request, RequestHead
+    from anchor.etcd.grpc.request_head import Request, RequestHead
     from anchor.etcd.grpc.resources import NodeResources
     from anchor.etcd.grpc.socket_protocol import ClientSocket
     from anchor.http2.headers import Headers
@@ -369,7 +369,6 @@ class Connection(ReceiveFlowControl):
         self.send_goaway()
 
 
-# --------------------------------------------------------------------- pings
 # Limits how often grpc-go probes the bandwidth of a connection.
 #
 # To size its receive window, grpc-go sends a PING whenever it receives data and has no such probe

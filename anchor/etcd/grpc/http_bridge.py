@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.etcd.errors import Code
-from anchor.etcd.grpc.frames import HTTP1_ONLY
+from anchor.etcd.grpc.request_head import HTTP1_ONLY
 from anchor.http2.frames import DATA, END_STREAM, NO_ERROR, frame, rst_stream
 
 if TYPE_CHECKING:
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
     from anchor.etcd.grpc.call import Call
     from anchor.etcd.grpc.flow_control import ReceiveFlowControl
-    from anchor.etcd.grpc.frames import RequestHead
     from anchor.etcd.grpc.request_body import BodyQueue
+    from anchor.etcd.grpc.request_head import RequestHead
     from anchor.http2.headers import Headers
 
 _log = logging.getLogger("anchor.etcd")

@@ -102,10 +102,6 @@ def _damaged(reason: str) -> EtcdError:
     return EtcdError(Code.INTERNAL, f"grpc: failed to decompress the received message: {reason}")
 
 
-# --------------------------------------------------------------------- request queue
-# The request queue of a streaming call, and the body of a request that is not gRPC.
-
-
 class _Queue:
     """What the client has sent on a stream, and the handler has not taken yet."""
 

@@ -38,7 +38,6 @@ class NodeResources:
         self.received_bytes = self.sent_bytes = 0  # since the start, for the metrics
 
 
-# --------------------------------------------------------------------- write throttle
 # Starts large writes at the speed at which the node completes them.
 #
 # The request timeout of a write runs from its start. So only as many bytes are started as the write

@@ -58,7 +58,7 @@ if TYPE_CHECKING:
 
     from greenlet import greenlet
 
-    from anchor.etcd.grpc.frames import RequestHead
+    from anchor.etcd.grpc.request_head import RequestHead
     from anchor.etcd.grpc.socket_protocol import ClientSocket, WatchLimit
     from anchor.etcd.methods import Method, Service
     from anchor.etcd.require_leader import LeaderSource

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from anchor.etcd.grpc.call import Call
-    from anchor.etcd.grpc.frames import Request
+    from anchor.etcd.grpc.request_head import Request
     from anchor.etcd.grpc.resources import NodeResources
     from anchor.etcd.grpc.socket_protocol import ClientSocket
     from anchor.http2.connection import Http2Connection
@@ -390,7 +390,6 @@ class ResponseWriter:
                 self.finish(call, Code.UNAVAILABLE, "etcdserver: request timed out")
 
 
-# --------------------------------------------------------------------- response memory
 # Limits the memory of unary responses. A chunked response counts with one chunk.
 #
 # A response that cannot be sent at once counts against the budgets of its connection and of the

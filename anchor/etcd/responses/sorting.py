@@ -104,7 +104,6 @@ def _select(
     return window, upper is None
 
 
-# --------------------------------------------------------------------- descending
 # Reads a range in descending key order, at a cost that depends only on what is read.
 #
 # The count index tells where the last keys of a range begin. Such a window is read in ascending

@@ -13,6 +13,7 @@
 ``auth.py``           users, roles and password authentication
 ``maintenance.py``    Snapshot, HashKV, Hash and Defragment
 ``members.py``        the Cluster service and MoveLeader
-``cluster.py``        Status, Alarm and the health checks
+``cluster.py``        Status and Alarm
+``health.py``         the health checks
 ====================  ================================================================
 """

@@ -14,14 +14,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import error_after_write, to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.key_values import to_key_value
-from anchor.etcd.responses.large import (
-    LargeResponse,
-    PreviousValues,
-    finish_response,
-    replaced_at,
-    split_range,
-    with_records,
-)
+from anchor.etcd.responses.large import LargeResponse, finish_response, split_range, with_records
+from anchor.etcd.responses.previous_values import PreviousValues, replaced_at
 from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.range_source import RangeSource, RevisionAdvancedError
 from anchor.etcd.services.txn import (
@@ -64,7 +58,8 @@ if TYPE_CHECKING:
 
     from anchor.etcd.context import ServiceContext
     from anchor.etcd.responses.chunked import ChunkedMessage
-    from anchor.etcd.responses.large import ChangeSlice, PartialMessage
+    from anchor.etcd.responses.large import PartialMessage
+    from anchor.etcd.responses.previous_values import ChangeSlice
     from anchor.fsm import SessionResult
 
 MAX_REQUEST_BYTES = 3 << 19

@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from anchor.etcd.services.watch import WatchService
 
 
-# --------------------------------------------------------------------- service
 # The methods of the ``Lock`` and ``Election`` services. Errors have etcd's codes and texts.
 
 DEFAULT_TTL_SECONDS = 60  # of the lease for a request that names none, as in etcd
@@ -169,7 +168,6 @@ class LockService:
                 self._queues.watch([pb.WatchCreateRequest(key=key)], revision, on_leader_changed)
 
 
-# --------------------------------------------------------------------- waiters
 # The calls that wait for a lock or for leadership.
 #
 # 1. A call writes the key of its lease. A repeated call, such as a retry on another node, writes
@@ -283,9 +281,6 @@ class Waiters:
                     continue
             return
 
-
-# --------------------------------------------------------------------- queues
-# Reads and watches the queue of a lock or election.
 
 _T = TypeVar("_T")
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.etcd.context import ServiceContext
-    from anchor.node.reads.downloads import PinnedState
+    from anchor.node.reads.pinned_state import PinnedState
 
 _log = logging.getLogger("anchor.etcd")
 

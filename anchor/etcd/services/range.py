@@ -258,7 +258,6 @@ def revision_filter(request: pb.RangeRequest) -> Callable[[Record], bool] | None
     return passes
 
 
-# --------------------------------------------------------------------- range queue
 # Finds the oldest or newest keys under a prefix without a scan, as locks and elections do.
 
 MAX_LIMIT = 100
@@ -307,7 +306,6 @@ def find_in_queue(request: pb.RangeRequest, source: RangeSource) -> tuple[list[b
     return found, count
 
 
-# --------------------------------------------------------------------- range blocks
 # Encodes a range in key order, and reads only the parts that the node has not cached.
 
 MIN_CACHED_KEYS = 16

@@ -9,12 +9,8 @@ from typing import TYPE_CHECKING
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import error_after_write
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.responses.large import (
-    PartialMessage,
-    PreviousValues,
-    finish_response,
-    with_records,
-)
+from anchor.etcd.responses.large import PartialMessage, finish_response, with_records
+from anchor.etcd.responses.previous_values import PreviousValues
 from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.range_source import RangeSource, RevertedSource
@@ -49,7 +45,6 @@ if TYPE_CHECKING:
     from anchor.fsm import Operation, Result
 
 
-# --------------------------------------------------------------------- txn request
 # Validates etcd transactions and converts them to state machine commands.
 #
 # The checks run in the same order as in etcd, because clients compare the error messages.
@@ -208,7 +203,6 @@ def writes_with_prev_kv(request: pb.TxnRequest) -> Iterator[pb.PutRequest | pb.D
             yield from writes_with_prev_kv(each.request_txn)
 
 
-# --------------------------------------------------------------------- txn response
 # Builds the response to a transaction, operation by operation.
 #
 # The state machine returns only the branches taken and the number of keys that each operation

@@ -145,7 +145,6 @@ def scope_to_authorize(key: bytes, range_end: bytes) -> tuple[WatchScope, EventF
     return parsed or scope_to_authorize(key, b"")
 
 
-# --------------------------------------------------------------------- fragments
 # Groups encoded watch events into batches, each of which becomes one ``WatchResponse``.
 #
 # All watchers with the same format share one payload: a sequence of batches, each a fixed header

@@ -108,7 +108,6 @@ class Watcher:
         self._stream.mark_unsynced(self)
 
 
-# --------------------------------------------------------------------- progress
 # Progress notifications: responses without events that say how far a watch has got.
 #
 # A notification for revision N promises that no event up to N follows it. Clients resume after N,
@@ -207,7 +206,6 @@ class ProgressReporter:
             self._ticker = None
 
 
-# --------------------------------------------------------------------- sending
 # Sends the shared payload of a watch event to one client.
 #
 # While the client keeps up, a small payload goes straight from the fan-out into the connection's

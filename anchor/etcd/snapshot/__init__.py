@@ -14,8 +14,8 @@
 
 A member's file ``member/snap/db`` is the same database without the SHA-256.
 
-A restore first validates everything (``reader.py``), and then converts the keys, leases, users and
-roles (``state.py``).
+A restore first validates everything (``summary.py``), and then converts the keys and leases
+(``state.py``), and the users and roles (``accounts.py``).
 
 ``writer.py`` writes a node's state as a snapshot. It uses ``bbolt_writer.py`` for the pages, and
 ``embedded.py`` for the data that only anchor can restore.

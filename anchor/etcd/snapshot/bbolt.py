@@ -198,10 +198,6 @@ def fnv_1a(content: bytes) -> int:
     return digest
 
 
-# --------------------------------------------------------------------- errors
-# The error for an etcd snapshot that cannot be used.
-
-
 class SnapshotError(Exception):
     """The snapshot is damaged, or holds data that anchor cannot store. The message is one line."""
 

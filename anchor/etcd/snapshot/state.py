@@ -11,37 +11,20 @@ also keeps in memory, but not with the keys:
 from __future__ import annotations
 
 import secrets
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from anchor.etcd.errors import EtcdError
-from anchor.etcd.permissions import ROOT, permission_range
-from anchor.etcd.snapshot import snapshot_pb2 as pb
-from anchor.etcd.snapshot.bbolt import quoted
-from anchor.etcd.snapshot.reader import KeyStatistics
+from anchor.etcd.snapshot.summary import KeyStatistics
 from anchor.fsm import KEY_PREFIX, Expiry, session_id
 from anchor.fsm.bodies import body_key
 from anchor.fsm.encoding import records, session_records
 from anchor.fsm.encoding.session_records import NO_KEYS, AttachedKeys, Session
-from anchor.security.names import NAME_RULE, is_valid_name
-from anchor.security.passwords import MAX_BCRYPT_COST, is_bcrypt_hash
-from anchor.security.permissions import Permissions
-from anchor.security.users import (
-    ADMINISTRATOR,
-    IMPLIED_ROOT,
-    NO_PASSWORD,
-    ROLE,
-    USER,
-    User,
-    encode_role,
-)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
     from anchor.etcd.etcd_pb2 import KeyValue
     from anchor.etcd.snapshot.reader import SnapshotReader
-    from anchor.fsm import KeyRange, StateStore
+    from anchor.fsm import StateStore
 
 INDEX = TERM = 1
 """The log position of the state."""
@@ -169,91 +152,3 @@ def _replace(store: StateStore, changes: dict[bytes, bytes | None]) -> None:
     replaced = zip(keys, store.peek_many(keys), strict=True)
     names = [body_key(key, old) for key, old in replaced if isinstance(old, records.Stub)]
     store.write(dict.fromkeys(names) | changes)
-
-
-# --------------------------------------------------------------------- users in
-# Maps etcd's users and roles to access records. A permission is never widened to fit.
-
-_Permission = pb.Role.Permission
-
-
-@dataclass(slots=True)
-class MappedAccounts:
-    """The users and roles that were mapped, and one line for everything that was not."""
-
-    users: dict[str, User] = field(default_factory=dict)
-    roles: dict[str, Permissions] = field(default_factory=dict)
-    omitted: list[str] = field(default_factory=list)
-    is_root_implied: bool = False
-
-    def records(self) -> dict[bytes, bytes]:
-        """Return the access records by name."""
-        users = {USER + name.encode(): user.encode() for name, user in self.users.items()}
-        roles = {ROLE + name.encode(): encode_role(role) for name, role in self.roles.items()}
-        return users | roles | ({IMPLIED_ROOT: b"{}"} if self.is_root_implied else {})
-
-
-def map_accounts(users: Iterable[pb.User], roles: Iterable[pb.Role]) -> MappedAccounts:
-    """Return the users and roles as if they had been created through the Auth service."""
-    accounts = MappedAccounts()
-    for role in roles:
-        _add_role(accounts, role)
-    for user in users:
-        _add_user(accounts, user)
-    return accounts
-
-
-def _add_role(accounts: MappedAccounts, role: pb.Role) -> None:
-    name = role.name.decode(errors="surrogateescape")
-    if not is_valid_name(name):
-        accounts.omitted.append(f"the role {quoted(role.name)}: {NAME_RULE}")
-        return
-    if name == ROOT:
-        accounts.roles[name] = Permissions(administers=True)
-        return
-    reads: list[KeyRange] = []
-    writes: list[KeyRange] = []
-    for permission in role.permissions:
-        try:
-            key_range = permission_range(permission.key, permission.range_end)
-        except EtcdError:
-            accounts.omitted.append(
-                f"the permission of the role {quoted(role.name)} from {quoted(permission.key)} to "
-                f"{quoted(permission.range_end)}: it is neither one key nor one prefix"
-            )
-            continue
-        if permission.type in {_Permission.READ, _Permission.READWRITE}:
-            reads.append(key_range)
-        if permission.type in {_Permission.WRITE, _Permission.READWRITE}:
-            writes.append(key_range)
-    accounts.roles[name] = Permissions(tuple(reads), tuple(writes))
-
-
-def _add_user(accounts: MappedAccounts, user: pb.User) -> None:
-    name, subject = user.name.decode(errors="surrogateescape"), f"the user {quoted(user.name)}"
-    is_root = ROOT.encode() in user.roles
-    if not is_valid_name(name):
-        accounts.omitted.append(f"{subject}: {NAME_RULE}")
-        return
-    if name == ADMINISTRATOR and not is_root:  # a node with --secure would give it all permissions
-        accounts.omitted.append(f"{subject}: this is the name of anchor's administrator")
-        return
-    if is_root and ROOT not in accounts.roles:  # etcd grants this role even if it was never created
-        accounts.is_root_implied = True
-        accounts.roles[ROOT] = Permissions(administers=True)
-    roles = set()
-    for role in user.roles:
-        if role.decode(errors="surrogateescape") in accounts.roles:
-            roles.add(role.decode())
-        else:
-            accounts.omitted.append(f"the role {quoted(role)} of {subject}: it was not restored")
-    password = user.password.decode("latin-1")
-    if user.options.no_password:
-        password = NO_PASSWORD
-    elif password and not is_bcrypt_hash(password):
-        accounts.omitted.append(
-            f"the password of {subject}: it is not a bcrypt hash with a cost of at most "
-            f"{MAX_BCRYPT_COST}; set it with etcdctl user passwd"
-        )
-        password = ""
-    accounts.users[name] = User(roles=tuple(sorted(roles)), password=password)

@@ -12,27 +12,21 @@ with the keys that expire at about the same time. ``embedded.py`` adds what etcd
 
 from __future__ import annotations
 
-import marshal
 import struct
 from hashlib import sha256
-from heapq import merge
-from tempfile import SpooledTemporaryFile
-from typing import TYPE_CHECKING, cast
-
-from gevent import get_hub
+from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.permissions import ROOT, to_permissions
 from anchor.etcd.snapshot import bbolt_writer, embedded, snapshot_pb2
+from anchor.etcd.snapshot.accounts import auth_buckets
+from anchor.etcd.snapshot.external_sort import ExternalSort
 from anchor.fsm import KEY_PREFIX, Expiry, HistoryReader, decode_value
-from anchor.security.users import NO_PASSWORD, Accounts
+from anchor.security.users import Accounts
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
+    from collections.abc import Iterator
 
-    from anchor.node.reads.downloads import PinnedState
-    from anchor.security.permissions import Permissions
+    from anchor.node.reads.pinned_state import PinnedState
 
 _ENTRY = struct.Struct(">QQI")  # revision, sub-revision, size of the KeyValue; the key follows
 _REVISION = struct.Struct(">QcQ")
@@ -163,157 +157,3 @@ class SnapshotWriter:
 
 def _whole_seconds(milliseconds: int) -> int:
     return max(1, -(-milliseconds // 1000))
-
-
-# --------------------------------------------------------------------- sorting
-# An external merge sort of byte strings that does not block the event loop.
-#
-# Entries are sorted in runs, which are kept in memory up to a limit and then in an unnamed
-# temporary file. A merge holds one block of each run, which is less than 1% of its size.
-
-RUN_BYTES = 2 << 20  # sorting this much takes about 5 ms
-BLOCK_BYTES = 16 << 10
-MEMORY_BYTES = 8 << 20
-_OBJECT_BYTES = 48  # the memory that an entry takes besides its content
-
-
-class ExternalSort:
-    """``add`` all entries, iterate any number of times, and ``close``. Raises OSError."""
-
-    def __init__(self, directory: Path, maybe_yield: Callable[[], object]) -> None:
-        self._file = SpooledTemporaryFile(MEMORY_BYTES, dir=str(directory))  # noqa: SIM115
-        self._maybe_yield = maybe_yield
-        self._pending: list[bytes] = []
-        self._pending_bytes = 0
-        self._runs: list[tuple[int, list[int]]] = []  # each run's offset and its blocks' sizes
-        self._end = 0
-
-    def add(self, entry: bytes) -> None:
-        self._pending.append(entry)
-        self._pending_bytes += len(entry) + _OBJECT_BYTES
-        if self._pending_bytes >= RUN_BYTES:
-            self._store_run()
-
-    def __iter__(self) -> Iterator[bytes]:
-        self._pending.sort()
-        for entry in merge(self._pending, *(self._read_run(*run) for run in self._runs)):
-            yield entry
-            self._maybe_yield()
-
-    def close(self) -> None:
-        """Delete the file, without waiting for the disk."""
-        get_hub().threadpool.spawn(_return_error, self._file.close)
-
-    def _store_run(self) -> None:
-        entries, self._pending, self._pending_bytes = sorted(self._pending), [], 0
-        self._maybe_yield()
-        blocks, start, size = [], 0, 0
-        for end, entry in enumerate(entries, 1):
-            size += len(entry) + _OBJECT_BYTES
-            if size >= BLOCK_BYTES or end == len(entries):
-                blocks.append(marshal.dumps(entries[start:end]))
-                start, size = end, 0
-        self._runs.append((self._end, [*map(len, blocks)]))
-        content = b"".join(blocks)
-        self._end += len(content)
-
-        def write() -> bytes:
-            self._file.write(content)
-            self._file.flush()
-            return b""
-
-        _in_thread(write)
-
-    def _read_run(self, offset: int, block_sizes: list[int]) -> Iterator[bytes]:
-        def read() -> bytes:
-            self._file.seek(offset)
-            return self._file.read(size)
-
-        for size in block_sizes:
-            yield from marshal.loads(_in_thread(read))  # noqa: S302 - written by this object
-            offset += size
-
-
-def _in_thread(call: Callable[[], bytes]) -> bytes:
-    result = get_hub().threadpool.apply(_return_error, (call,))
-    if isinstance(result, Exception):
-        raise result
-    return cast("bytes", result)
-
-
-def _return_error(call: Callable[[], object]) -> object:
-    """Return an error instead of raising it, for which the thread pool would print a traceback."""
-    try:
-        return call()
-    except (OSError, ValueError) as error:  # ValueError: the file was closed in the meantime
-        return error
-
-
-# --------------------------------------------------------------------- users out
-# Converts anchor's users and roles to etcd's, without giving anyone more than they had.
-#
-# =====================================  ==========================================================
-# anchor                                 etcd
-# =====================================  ==========================================================
-# a user or a role                       the same name; a role ``root`` that is not an
-#                                        administrator's is renamed
-# an administrator                       has the role ``root``
-# a user's own grants                    a role ``user-NAME``
-# a bcrypt hash that came from etcd      the same hash
-# any other password, and tokens         none: etcd cannot verify their hashes
-# =====================================  ==========================================================
-
-_BCRYPT_PREFIX = "$2"
-
-
-def auth_buckets(
-    accounts: Accounts, maybe_yield: Callable[[], object]
-) -> dict[bytes, list[tuple[bytes, bytes]]]:
-    """Return etcd's buckets for these accounts. Authentication is not enabled in them."""
-    roles = dict(accounts.roles)
-    renamed = {}
-    if ROOT in roles and not roles[ROOT].administers:
-        renamed[ROOT] = _unused_name(f"role-{ROOT}", roles)
-        roles[renamed[ROOT]] = roles.pop(ROOT)
-    users = []
-    for name, user in sorted(accounts.users.items()):
-        granted = {renamed.get(role, role) for role in user.roles if role in accounts.roles}
-        if user.grants.administers or any(roles[role].administers for role in granted):
-            granted.add(ROOT)
-        if user.grants.reads or user.grants.writes:
-            own_role = _unused_name(f"user-{name}", roles)
-            roles[own_role] = user.grants
-            granted.add(own_role)
-        # An empty hash matches no password. Unlike ``no_password``, it lets the operator set one.
-        password = user.password if user.password.startswith(_BCRYPT_PREFIX) else ""
-        record = snapshot_pb2.User(
-            name=name.encode(), password=password.encode(), roles=sorted(map(str.encode, granted))
-        )
-        if user.password == NO_PASSWORD:
-            record.options.no_password = True
-        users.append((name.encode(), record.SerializeToString()))
-        maybe_yield()
-    encoded = {ROOT.encode(): snapshot_pb2.Role(name=ROOT.encode()).SerializeToString()}
-    for name, grants in roles.items():
-        encoded[name.encode()] = _encode_role(name, grants)
-        maybe_yield()
-    return {
-        # etcd treats revision 0 as a request without a user.
-        b"auth": [(b"authRevision", (accounts.version + 1).to_bytes(8))],
-        b"authUsers": users,
-        b"authRoles": sorted(encoded.items()) if users or roles else [],
-    }
-
-
-def _encode_role(name: str, grants: Permissions) -> bytes:
-    role = snapshot_pb2.Role(name=name.encode())
-    # etcd searches a role's permissions by key.
-    for each in sorted(to_permissions(grants), key=lambda permission: permission.key):
-        role.permissions.add().MergeFromString(each.SerializeToString())
-    return role.SerializeToString()
-
-
-def _unused_name(name: str, roles: dict[str, Permissions]) -> str:
-    while name in roles:
-        name += "_"
-    return name

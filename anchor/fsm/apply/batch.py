@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from xxhash import xxh3_128
 
+from anchor.fsm.apply.access import set_access
 from anchor.fsm.apply.context import EntryContext, Grace
 from anchor.fsm.apply.expiry import ExpiringKeys
 from anchor.fsm.apply.history import StagedHistory
@@ -45,15 +46,9 @@ from anchor.fsm.commands import (
 from anchor.fsm.encoding import records
 from anchor.fsm.encoding.batches import Batch, decode_batch
 from anchor.fsm.encoding.records import (
-    ACCESS_PREFIX,
-    ACCESS_VERSION_KEY,
     DIGEST_BYTES,
     AppliedState,
     Origin,
-    decode_access,
-    decode_access_version,
-    encode_access,
-    encode_access_version,
 )
 from anchor.fsm.errors import FsmError, MalformedPayloadError, OutOfOrderError
 from anchor.fsm.mvcc.revision_bump import unused_mod_index
@@ -65,8 +60,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm.apply.expiry_index import TtlQueueHead
     from anchor.fsm.apply.sessions import Execute, Sessions
-    from anchor.fsm.mvcc.revocations import ReadableStore, Revocations
-    from anchor.fsm.store import StateStore
+    from anchor.fsm.mvcc.revocations import Revocations
     from anchor.fsm.write_buffer import WriteBuffer
 
 _Deduplicated = TypeVar("_Deduplicated", Write, Transaction)
@@ -449,7 +443,6 @@ def _origin_key(origin: int) -> bytes:
     return records.ORIGIN_PREFIX + origin.to_bytes(8, "big")
 
 
-# --------------------------------------------------------------------- digest
 # The digest of the state: a hash chain over all applied entries and their effects.
 #
 # Every member hashes every byte that is written. Since protocol 5 the hash is SHA-256, which
@@ -488,39 +481,3 @@ def _hash_link(link: bytes, *, has_protocol_5: bool) -> bytes:
     else:
         chain.update(link)
     return chain.digest()[:DIGEST_BYTES]
-
-
-# --------------------------------------------------------------------- auth records
-# Stores access records (users, roles and tokens) as opaque bytes.
-#
-# Requests are authorized when they enter the cluster, never at apply time, where members of
-# different versions might decide differently. All records share one version number, and an update
-# is a compare-and-swap on it.
-
-
-def read_access_version(store: StateStore) -> int:
-    """Return the number of updates to the access records so far."""
-    return _decode_version(store.get(ACCESS_VERSION_KEY))
-
-
-def _decode_version(record: bytes | None) -> int:
-    return 0 if record is None else decode_access_version(record)
-
-
-def access_records(store: ReadableStore) -> dict[bytes, bytes]:
-    """Return all access records by name."""
-    start = len(ACCESS_PREFIX)
-    return {key[start:]: decode_access(record) for key, record in store.iterate(ACCESS_PREFIX)}
-
-
-def set_access(command: SetAccess, kv: StagedKv, context: EntryContext) -> ResultFields:
-    """Update the records, unless their version differs from the one in the command."""
-    version = _decode_version(kv.record(ACCESS_VERSION_KEY))
-    if command.version != version:
-        return Status.CONDITION_FAILED << 1, 0, 0, version, kv.revision, b""
-    version += 1
-    for name, record in command.changes:
-        kv.changes[ACCESS_PREFIX + name] = encode_access(record) if record else None
-    kv.changes[ACCESS_VERSION_KEY] = encode_access_version(version)
-    context.trace.append(b"x%d " % version)
-    return Status.DONE << 1, 0, context.index, version, kv.revision, b""

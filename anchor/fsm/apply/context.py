@@ -29,7 +29,6 @@ class EntryContext:
     idle_commands: Sequence[int] = ()  # the positions of those that made no revision
 
 
-# --------------------------------------------------------------------- lease grace
 # The grace period that an election gives to sessions and to keys with a TTL.
 #
 # The state machine's clock advances only while there is a leader, so an outage uses up no TTL.

@@ -34,6 +34,7 @@ from anchor.fsm.encoding.records import (
     encode_applied,
 )
 from anchor.fsm.mvcc import skip_index
+from anchor.fsm.mvcc.clock_runs import next_time
 from anchor.fsm.mvcc.records import (
     CHANGE_REVISION,
     decode_changes,
@@ -46,7 +47,6 @@ from anchor.fsm.mvcc.records import (
     head_of,
     history_key,
     last_revision_of,
-    next_time,
     referenced_bodies,
     revoked_session,
     tombstone_key,

@@ -343,7 +343,6 @@ class StagedKv:
         self._record_deletions(expired)
 
 
-# --------------------------------------------------------------------- purge
 # Purges the keys of revoked sessions in small steps. See :mod:`anchor.fsm.mvcc.revocations`.
 
 MAX_PURGED_KEYS, MAX_PURGED_BYTES = 200, 1 << 20

@@ -221,7 +221,6 @@ def _options_of(command: _Command) -> WriteOptions:
     return condition, by_key, lifetime
 
 
-# --------------------------------------------------------------------- transactions
 # Converts transactions to and from protobuf messages.
 #
 # Every member decodes every transaction, so this avoids what is slow in Python: constructors of

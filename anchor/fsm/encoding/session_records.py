@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-# --------------------------------------------------------------------- cached results
 # The cached result of a write, which is returned when the write is retried.
 
 CachedResult: TypeAlias = tuple[int, int, int, int, int, int, bytes]
@@ -95,8 +94,6 @@ _CACHEABLE_FLAGS = {
     for existed in (0, EXISTED)
 }
 
-
-# --------------------------------------------------------------------- session records
 
 MAX_CACHED_RESULTS = 32
 

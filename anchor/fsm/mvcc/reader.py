@@ -338,7 +338,6 @@ def stored_revision(store: ReadableStore) -> int:
     return 0 if record is None else decode_applied(record).revision
 
 
-# --------------------------------------------------------------------- read ahead
 # A read-ahead buffer of upcoming changes, indexed by key, for sequential history replay.
 #
 # The value that a change wrote is stored with the key's next change, which may be thousands of
@@ -409,7 +408,6 @@ class ReadAhead:
                 return
 
 
-# --------------------------------------------------------------------- revoked changes
 # Reads the deletions of a large session's keys from the history, a page at a time.
 
 PAGE_KEYS, PAGE_BYTES = 128, 128 << 10

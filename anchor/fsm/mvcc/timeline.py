@@ -1,7 +1,7 @@
 """Finds the revision that was current at a given time.
 
 Each history record names the revision after which its run began
-(:mod:`anchor.fsm.mvcc.records`), so two seeks lead from one run to the one before. A record also
+(:mod:`anchor.fsm.mvcc.clock_runs`), so two seeks lead from one run to the one before. A record also
 has the time of the revision before it, and the applied state has that of the current revision. The
 oldest readable revision therefore has a time even if its own record is gone.
 """
@@ -11,16 +11,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.encoding.records import APPLIED_KEY, HISTORY_PREFIX, decode_applied
+from anchor.fsm.mvcc.clock_runs import Run, find_run, oldest_time, to_ms
 from anchor.fsm.mvcc.records import (
     RecordTimes,
-    Run,
     decode_history_header,
-    find_run,
     history_key,
     last_revision_of,
-    oldest_time,
     times_of,
-    to_ms,
 )
 
 if TYPE_CHECKING:

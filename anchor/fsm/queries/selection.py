@@ -113,7 +113,6 @@ def _attached_keys(
     return takewhile(end.__gt__, attached_keys(source, session, _shared_prefix(start, end), start))
 
 
-# --------------------------------------------------------------------- versions
 # Finds the records that some keys had at earlier revisions.
 #
 # The history stores a record with the change that replaced it, so this is a search for each key's

@@ -18,6 +18,7 @@ from anchor.fsm.encoding.records import (
 )
 from anchor.fsm.errors import MalformedStateError
 from anchor.fsm.mvcc.cache_limit import CacheLimit
+from anchor.fsm.mvcc.clock_runs import to_ms
 from anchor.fsm.mvcc.reader import mod_revision_of
 from anchor.fsm.mvcc.records import (
     Stamps,
@@ -29,7 +30,6 @@ from anchor.fsm.mvcc.records import (
     revoked_session,
     stamp_trailer,
     times_of,
-    to_ms,
     tombstone_key,
     tombstone_prefix,
     tombstone_revision,
@@ -285,7 +285,6 @@ class HistorySource:
         return 0 if found is None else tombstone_revision(found[0])
 
 
-# --------------------------------------------------------------------- record
 # Reads single changes of a history record, which may have 100,000, without decoding the others.
 #
 # A chain reads one change of each record that it visits, so nothing is decoded in advance.

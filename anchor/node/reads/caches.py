@@ -42,7 +42,6 @@ class ReadCaches:
         self.keys_only.clear()
 
 
-# --------------------------------------------------------------------- creation order
 # An index of the keys under a prefix by create revision, which is the order of a lock's queue.
 #
 # A prefix gets an index when a query finds many keys under it. From then on the index follows all
@@ -203,7 +202,6 @@ class CreationOrder:
             self._machine.listeners.discard(self)
 
 
-# --------------------------------------------------------------------- range cache
 # A cache of encoded key ranges, shared by all long reads.
 #
 # Reading and encoding a record takes microseconds, whereas sending its bytes again takes almost no

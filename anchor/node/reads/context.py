@@ -210,7 +210,6 @@ class ReadContext:
             self._budget = None
 
 
-# --------------------------------------------------------------------- stream
 # Turns the sections of a response into chunks, at the speed at which the client takes them.
 
 CHUNK_BYTES = 64 << 10

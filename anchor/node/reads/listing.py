@@ -169,9 +169,6 @@ class EntryStream:
         self.close()
 
 
-# --------------------------------------------------------------------- filters
-# Narrows the keys that a listing sees: to some ranges, or to those that contain a text.
-
 SEARCH_KEYS, SEARCH_BYTES = 50_000, 16 << 20
 """One page of a search passes over at most this many keys and bytes that do not match."""
 
@@ -227,7 +224,6 @@ class KeysContaining:
             on_skip(record)
 
 
-# --------------------------------------------------------------------- sessions
 # Lists sessions in the order of their numbers, which does not change between two pages.
 
 

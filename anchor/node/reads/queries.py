@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyRange, KeyValue, ListQuery, SessionInfo, Transaction
     from anchor.fsm.queries import Difference, LoggedChange
     from anchor.node.dependencies import NodeDependencies
-    from anchor.node.reads.downloads import PinnedState
     from anchor.node.reads.history import HistoryPage, HistoryRequest, ResolvedPoint
     from anchor.node.reads.listing import ListedSession
+    from anchor.node.reads.pinned_state import PinnedState
     from anchor.node.watch.fan_out import WatchHub
     from anchor.node.work_loop import WorkLoop
 

@@ -216,7 +216,6 @@ class Cursor:
         self._context.check_cancelled()
 
 
-# --------------------------------------------------------------------- counting
 # Counts the keys of a range at a revision, with :mod:`anchor.fsm.mvcc.key_counts`.
 #
 # The count at an older revision is the current count, corrected by the changes since. A query is a

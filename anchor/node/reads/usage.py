@@ -142,7 +142,6 @@ class UsageMeter:
         }
 
 
-# --------------------------------------------------------------------- tally
 # Adds up keys by sub-prefix, in one pass and in memory that depends only on the limit.
 #
 # The keys arrive in order, so those of one sub-prefix are adjacent. A sub-prefix is complete when

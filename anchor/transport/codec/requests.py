@@ -415,9 +415,6 @@ def decode_admin_response(wire: bytes) -> AdminResponse:
     return _from_message(AdminResponse, parse(raft_pb2.OrderResponse, wire))
 
 
-# Legacy format of the first releases
-
-
 def encode_admin_request_as_join(header: Header, request: AdminRequest) -> bytes:
     """Encode an admin request as JSON in a ``JoinRequest``."""
     operation = {"order": type(request.operation).__name__, **asdict(request.operation)}

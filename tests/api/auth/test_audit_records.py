@@ -11,7 +11,7 @@ from anchor.api.auth import audit
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.gateway.paths import PATHS
 from anchor.node.events import Events
 from anchor.security.access_policy import (
     AUDITED_REQUIREMENTS,

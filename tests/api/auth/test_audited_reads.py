@@ -14,7 +14,7 @@ from anchor.api.auth import audited_reads
 from anchor.api.auth.authorized_reads import AuthorizedReads
 from anchor.etcd import election_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.fsm import encode_put
 from anchor.node.consistency import Consistency

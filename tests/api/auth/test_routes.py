@@ -9,7 +9,7 @@ import pytest
 
 from anchor.api.app import AuthorizedStream, create_app
 from anchor.api.http.fast_parser import parse_head
-from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.gateway.paths import PATHS
 from anchor.fsm import (
     BumpRevision,
     CloseSession,

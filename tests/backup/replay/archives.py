@@ -11,7 +11,7 @@ from anchor.backup.restore import InitialMember
 from anchor.backup.segment_writer import ArchiveWriter
 from anchor.backup.segments import GapRecord
 from anchor.fsm import SetAccess, Write
-from anchor.fsm.mvcc.records import to_ms
+from anchor.fsm.mvcc.clock_runs import to_ms
 from anchor.storage.log.stable import Identity
 from tests.fsm.random_log import START_SECONDS, Original, backup_records
 

@@ -13,8 +13,9 @@ from falcon.testing import Result, TestClient
 from anchor.api.app import create_app
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.gateway.decoding import MAX_MESSAGE_BYTES, PATHS, parse_request
+from anchor.etcd.gateway.decoding import MAX_MESSAGE_BYTES, parse_request
 from anchor.etcd.gateway.encoding import encode_response
+from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.methods import METHODS
 from tests.api.server.both_parsers import REWRITES, comparable, is_fast_path
 from tests.api.serving import serving

@@ -7,7 +7,8 @@ import pytest
 from anchor.api.http.body import parse_json
 from anchor.api.http.responses import Problem
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.gateway.decoding import PATHS, RoundedRequestError, parse_request
+from anchor.etcd.gateway.decoding import RoundedRequestError, parse_request
+from anchor.etcd.gateway.paths import PATHS
 from anchor.node.monitoring.limit_monitor import ROUNDING_SECONDS, LimitMonitor
 
 FIELDS = [

@@ -8,7 +8,7 @@ from google.protobuf import json_format
 
 from anchor.etcd import election_pb2, etcd_pb2, lock_pb2
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.methods import METHODS
 from tests.waiting import eventually
 

@@ -23,7 +23,7 @@ from anchor.etcd import election_pb2, health_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway.decoding import PATHS
+from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.grpc.request_body import RequestQueue
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.etcd.services.watch import WatchService

@@ -10,7 +10,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.responses import large
+from anchor.etcd.responses import large, previous_values
 from anchor.etcd.services import range as ranges
 from anchor.etcd.services.locks import Queues
 from anchor.event_loop.yielding import Yielder
@@ -139,6 +139,7 @@ def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch,
     if seed % 2:
         monkeypatch.setattr(reads, "MAX_RANGE_KEYS", 12)
         monkeypatch.setattr(large, "INLINE_BYTES", 500)
+        monkeypatch.setattr(previous_values, "INLINE_BYTES", 500)
         monkeypatch.setattr(context, "MAX_CACHED_BYTES", 2000)
         monkeypatch.setattr(snapshot, "MAX_UNDONE_REVISIONS", 1)
         monkeypatch.setattr(range_cache, "MAX_CHANGED_BYTES", 4000)
@@ -182,6 +183,7 @@ def test_lists_agree_with_a_model_whatever_happens_while_they_yield(
     monkeypatch.setattr(ranges, "MIN_CACHED_KEYS", 2)
     monkeypatch.setattr(ranges, "MAX_STALE_KEYS", 4)
     monkeypatch.setattr(large, "INLINE_BYTES", 500)
+    monkeypatch.setattr(previous_values, "INLINE_BYTES", 500)
     monkeypatch.setattr(context, "MAX_CACHED_BYTES", 2000)
     if seed % 2:
         monkeypatch.setattr(ranges, "MAX_REFRESHED_BYTES", 1000)

@@ -9,11 +9,11 @@ import bcrypt
 import pytest
 
 from anchor.cli.archive.etcd_snapshot import describe
-from anchor.etcd.snapshot import reader as summary
+from anchor.etcd.snapshot import summary
+from anchor.etcd.snapshot.accounts import map_accounts
 from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.reader import SnapshotReader
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
-from anchor.etcd.snapshot.state import map_accounts
 from anchor.fsm import clock_suffix, encode_batch
 from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.raft import Entry, EntryKind

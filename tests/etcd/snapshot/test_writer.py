@@ -14,13 +14,12 @@ from anchor.backup.file_format import BackupReader
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services import maintenance
-from anchor.etcd.snapshot import bbolt_writer, embedded, writer
+from anchor.etcd.snapshot import bbolt_writer, embedded, external_sort
+from anchor.etcd.snapshot.accounts import auth_buckets, map_accounts
 from anchor.etcd.snapshot.bbolt import Database
 from anchor.etcd.snapshot.reader import SnapshotReader
 from anchor.etcd.snapshot.snapshot_pb2 import Role
 from anchor.etcd.snapshot.snapshot_pb2 import User as EtcdUser
-from anchor.etcd.snapshot.state import map_accounts
-from anchor.etcd.snapshot.writer import auth_buckets
 from anchor.fsm import StateMachine, no_history_suffix
 from anchor.fsm.apply.expiry import MAX_DELETED_AT_ONCE
 from anchor.node.consistency import Consistency
@@ -53,7 +52,7 @@ def service(node):
 @pytest.fixture
 def tiny_runs(monkeypatch):
     for name, size in {"RUN_BYTES": 4096, "BLOCK_BYTES": 512, "MEMORY_BYTES": 1024}.items():
-        monkeypatch.setattr(writer, name, size)
+        monkeypatch.setattr(external_sort, name, size)
 
 
 def save(service, on_message=lambda: None):

@@ -16,7 +16,7 @@ ATTRIBUTION = (
     Mutant(
         "future-clock-pins-time",
         "after one clock in the future, all later changes have its time",
-        "fsm/mvcc/records.py",
+        "fsm/mvcc/clock_runs.py",
         "    return wall_us, True",
         "    return last_us, False",
         Tested(_STAMPS + "test_one_jump_does_not_distort_other_times"),
