@@ -168,7 +168,7 @@ class ServicesView:
         if self._overview is None:
             return "" if self._error else "reading…"
         if self._overview.rows or self._overview.restricted:
-            return "Nothing was found"
+            return "No service or rollout to show"
         return "There is no service below services/ and no rollout below rollouts/"
 
     def _draw_rows(self, canvas: Canvas, rows: Sequence[Row]) -> None:
