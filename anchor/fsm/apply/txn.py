@@ -215,7 +215,8 @@ class _Plan:
         steps, holds = self.steps, self._all_hold(transaction.comparisons)
         for operation in transaction.success if holds else transaction.failure:
             if isinstance(operation, Put):
-                put = key, value, lifetime, keeps_lifetime = operation
+                put = operation
+                key, value, lifetime, keeps_lifetime = put
                 if value is None or lifetime or keeps_lifetime:
                     lifetime = self._sessions.with_full_id(lifetime)
                     put = make_tuple(Put, (key, value, lifetime, keeps_lifetime))
