@@ -188,7 +188,7 @@ def aliases(levels):
         ("a.json", '{"a": 1, "a": 2}', "'a' occurs twice"),
         ("a.yaml", "a/b: 1\na: {b: 2}", "both become the key 'a/b'"),
         ("a.yaml", "a: 1\n---\nb: 2", "2 documents"),
-        ("a.yaml", "a: !!python/object/apply:os.getcwd []", "line 1: .* the tag"),
+        ("a.yaml", "a: !!python/object/apply:os.getcwd []", "line 1: the YAML tag"),
         ("a.yaml", "a: &x [*x]", "names no complete earlier node"),
         ("a.yaml", "a:\n\tb: 1", "line 2"),
         ("a.yaml", "- a\n- b", "not a mapping"),

@@ -51,7 +51,7 @@ def test_directory_in_use_on_another_host_is_locked_until_a_clean_stop(
 
 @pytest.mark.system
 def test_killed_holder_is_taken_over_after_its_heartbeats_stop(tmp_path: Path) -> None:
-    script = "import sys, os, pathlib; from anchor.storage.directory_lock import VolumeHeartbeat;"
+    script = "import sys, os, pathlib; from anchor.storage.network_volume import VolumeHeartbeat;"
     script += "VolumeHeartbeat(pathlib.Path(sys.argv[1])); os._exit(1)"
     subprocess.run([sys.executable, "-c", script, str(tmp_path)], check=False)
     assert (tmp_path / HOLDER_FILE).read_bytes()
