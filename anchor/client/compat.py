@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 
-from anchor.client import connections, sync_io
+from anchor.client import connections, framing, sync_io
 from anchor.client.core import backoff, lock_queue, retry
 from anchor.client.discovery import plan
 
@@ -18,7 +18,7 @@ _PREFIX = "anchor.client."
 MOVED_MODULES = {
     "addresses": "core.resolver",
     "aio.awaitable": "core.awaitable",
-    "aio.framing": "aio.connection",
+    "aio.framing": "framing",
     "aio.history": "aio.iterators",
     "aio.items": "aio.iterators",
     "aio.paging": "aio.iterators",
@@ -142,6 +142,10 @@ def install() -> None:
             setattr(sys.modules[parent], name, modules[_PREFIX + path])
     for name in ("BACKOFF_SECONDS", "MAX_BACKOFF_SECONDS"):
         setattr(retry, name, getattr(backoff, name))
+    vars(framing)["serialize_request"] = connections.serialize_request
+    if aio_connection := modules.get(_PREFIX + "aio.connection"):
+        for name in ("MAX_HEAD_BYTES", "MAX_LINE_BYTES", "Body", "Head", "take_head"):
+            setattr(aio_connection, name, getattr(framing, name))
     for names in map(vars, modules.values()):
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
     vars(plan)["Found"] = plan.StoredKey

@@ -17,15 +17,9 @@ import anchor.client
 from anchor.client import aio
 from anchor.client.aio import Client, Unreachable
 from anchor.client.aio import client as client_module
-from anchor.client.aio.connection import (
-    MAX_HEAD_BYTES,
-    MAX_LINE_BYTES,
-    Body,
-    connect,
-    serialize_request,
-    take_head,
-)
-from anchor.client.connections import Request
+from anchor.client.aio.connection import connect
+from anchor.client.connections import Request, serialize_request
+from anchor.client.framing import MAX_HEAD_BYTES, MAX_LINE_BYTES, Body, take_head
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
 from tests.stopwatch import Stopwatch
 from tests.tiers import UNSUPPORTED
