@@ -2,95 +2,62 @@
 
 from __future__ import annotations
 
-import contextlib
-import http.client
+import math
+import random
 import time
-from typing import TYPE_CHECKING
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
 
-from anchor.client.clock import clock
-from anchor.client.connections import (
-    SILENCE_SECONDS,
-    ConnectionBroken,
-    NotResolved,
-    NotSent,
-    Request,
-    Response,
-)
-from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, OVERLOAD_SECONDS, Delays
+from anchor.client.connections import ConnectionPool
 from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS
-from anchor.client.core.responses import TryAgain, check_response, is_overload, more_informative
-from anchor.client.core.retry import ATTEMPT_FRACTION, CONNECT_SECONDS
-from anchor.client.errors import ClientError, Unreachable
-from anchor.client.sync_io import Download, describe_read_error
+from anchor.client.core.retry import RetryingCaller, TimeBudget
+from anchor.client.endpoints import Endpoints
+from anchor.client.errors import Refused
+from anchor.client.sync_io import Download, as_async_sleep, run_sync
 
 if TYPE_CHECKING:
     from anchor.client.client import Client
+    from anchor.client.connections import Connection, Request
 
-RETRY_SECONDS = 0.25
+RETRY_SECONDS = 0.25  # Unused, but the name is released.
+
+
+class _ConfiguredEndpoints(Endpoints):
+    """Discovers no members, because the user chooses which nodes bear the load of a download."""
+
+    def __init__(self, configured: tuple[str, ...]) -> None:
+        super().__init__(configured)
+        self.discovered_at = math.inf
+
+    def record_status(self, _endpoint: str, _status: dict[str, Any]) -> bool:
+        return True
+
+
+class _UnhedgedCaller(RetryingCaller):
+    """Never hedges, because a node serves only a few downloads at once."""
+
+    async def _on_silence(self, endpoint: str, _hedge_from: float, _hedge_until: float) -> bool:
+        if len(self.configured_endpoints) > 1:
+            await self.check_alive(endpoint)
+        return False
 
 
 def open_download(client: Client, request: Request) -> Download:
     """Try the client's endpoints in order until one starts to respond. Raises ClientError."""
-    deadline = clock() + client.timeout
-    give_up_at = clock() + min(client.timeout, client.patience)
-    last_error: ClientError | None = None
-    paused_until = dict.fromkeys(client.endpoints, 0.0)
-    delays, overload_delays = Delays(RETRY_SECONDS, MAX_BACKOFF_SECONDS), Delays(*OVERLOAD_SECONDS)
-    while True:
-        is_resolving = False
-        for endpoint in [each for each, until in paused_until.items() if until <= clock()]:
-            remaining = max(0.001, deadline - clock())
-            try:
-                return _start_download(client, endpoint, request, remaining)
-            except NotSent as error:
-                is_resolving |= isinstance(error, NotResolved)
-                last_error = more_informative(last_error, error.to_unreachable())
-            except TryAgain as retry:
-                last_error = more_informative(last_error, retry.error)
-                give_up_at, paused_until[endpoint] = deadline, clock() + retry.retry_after
-                if is_overload(retry.error):
-                    _pause(overload_delays, deadline, last_error)
-        if is_resolving and clock() < deadline:
-            continue
-        if last_error is not None:
-            _pause(delays, give_up_at, last_error)
 
+    async def connect(endpoint: str, seconds: float) -> Connection:
+        return client.connect(endpoint, seconds, lookup_seconds=LOOKUP_WAIT_SECONDS)
 
-def _pause(delays: Delays, deadline: float, error: ClientError) -> None:
-    """Back off, or raise the error if too little time remains for another attempt."""
-    if (remaining := deadline - clock()) <= RETRY_SECONDS:
-        raise error
-    time.sleep(min(delays.next(), remaining - RETRY_SECONDS / 2))
-
-
-def _start_download(client: Client, endpoint: str, request: Request, remaining: float) -> Download:
-    """Request from one endpoint, leaving time for the others if there are any."""
-    is_only = len(client.endpoints) == 1
-    connect_seconds = remaining if is_only else min(remaining, CONNECT_SECONDS)
-    connection = client.connect(endpoint, connect_seconds, lookup_seconds=LOOKUP_WAIT_SECONDS)
-    deadline = clock() + (remaining if is_only else ATTEMPT_FRACTION * remaining)
-    try:
-        connection.send_request(request, deadline)
-        if not is_only and not connection.timed.wait_readable(SILENCE_SECONDS):
-            client.ping(endpoint)
-        response = connection.getresponse()
-        if response.status != 200:  # raises the response's error
-            with response:
-                body = response.read(1 << 16)
-            token = connection.token if response.status == 401 else None
-            check_response(request, Response(response.status, response.headers, body, None, token))
-        return Download(connection, response, client.timeout)
-    except ConnectionBroken as error:
-        connection.close()
-        raise TryAgain(error.to_unreachable()) from None
-    except TimeoutError:
-        connection.close()
-        raise TryAgain(Unreachable(f"{endpoint} did not respond in time")) from None
-    except (OSError, http.client.HTTPException, ValueError) as error:
-        connection.close()
-        reason = describe_read_error(error)
-        raise TryAgain(Unreachable(f"{endpoint} dropped the connection: {reason}")) from None
-    except BaseException:
-        with contextlib.suppress(OSError):
-            connection.close()
-        raise
+    caller = _UnhedgedCaller(
+        _ConfiguredEndpoints(client.endpoints),
+        ConnectionPool(connect, max_idle=0),  # Only hedging would detect a dropped idle connection.
+        random.SystemRandom(),
+        as_async_sleep(time.sleep),
+        discovers_members=False,
+    )
+    budget = TimeBudget.start(client.timeout, client.patience)
+    response = run_sync(caller.call(replace(request, is_streaming=True), budget))
+    if not isinstance(response.stream, Download):
+        raise Refused(f"http_{response.status}", "there is nothing to download", response.status)
+    response.stream.timeout = client.timeout
+    return response.stream

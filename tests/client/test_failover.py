@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client import Client, Unreachable, connections, download
+from anchor.client import Client, Refused, Unreachable, connections
 from anchor.client.connections import Request
 from anchor.client.core import retry
 from anchor.client.download import open_download
@@ -90,10 +90,8 @@ def broken_endpoints(
 @pytest.fixture
 def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the connect and silence timeouts to a fifth."""
-    for module in (retry, download):
-        monkeypatch.setattr(module, "CONNECT_SECONDS", module.CONNECT_SECONDS / 5)
-    for module in (connections, download):
-        monkeypatch.setattr(module, "SILENCE_SECONDS", module.SILENCE_SECONDS / 5)
+    monkeypatch.setattr(retry, "CONNECT_SECONDS", retry.CONNECT_SECONDS / 5)
+    monkeypatch.setattr(connections, "SILENCE_SECONDS", connections.SILENCE_SECONDS / 5)
 
 
 @pytest.mark.usefixtures("short_timeouts")
@@ -124,6 +122,53 @@ def test_download_succeeds_after_two_broken_endpoints(broken_endpoints: list[str
         Client([*broken_endpoints, node.endpoint], timeout=5, patience=0.3) as client,
     ):
         assert downloaded(client) == b"value"
+
+
+@pytest.mark.blocking
+def test_download_is_not_hedged() -> None:
+    targets = []
+
+    def hang(seen: ReceivedRequest) -> Act:
+        targets.append(seen.target)
+        return Act.HANG
+
+    with (
+        FakeNode(hang) as node,
+        Client(node.endpoint, timeout=1) as client,
+        pytest.raises(Unreachable, match="in time"),
+    ):
+        downloaded(client)
+    assert targets == ["/kv/k"]
+
+
+@pytest.mark.blocking
+def test_download_uses_no_discovered_member(closed_endpoint: str) -> None:
+    """The liveness check of a silent node reveals a member that would respond."""
+    status = {"node_id": "n2", "cluster_id": "c", "leader_id": "n2"}
+
+    def advertise(seen: ReceivedRequest) -> Reply | Act:
+        if seen.target != "/status":
+            return Act.HANG
+        peers = [{"id": "n2", "http_address": other.endpoint}]
+        return json_reply({**status, "node_id": "n1", "peers": peers})
+
+    with (
+        FakeNode(json_reply(status)) as other,
+        FakeNode(advertise) as node,
+        Client([node.endpoint, closed_endpoint], timeout=1) as client,
+        pytest.raises(Unreachable),
+    ):
+        downloaded(client)
+
+
+@pytest.mark.blocking
+def test_download_needs_status_200() -> None:
+    with (
+        FakeNode(Reply(202, b"queued")) as node,
+        Client(node.endpoint) as client,
+        pytest.raises(Refused, match="http_202"),
+    ):
+        downloaded(client)
 
 
 def test_status_of_an_unjoined_node_is_the_last_resort(closed_endpoint: str) -> None:

@@ -43,8 +43,7 @@ class SlowDns:
 def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[SlowDns]:
     slow = SlowDns()
     monkeypatch.setattr(socket, "getaddrinfo", slow.getaddrinfo)
-    for module in (retry.__name__, open_download.__module__):
-        monkeypatch.setattr(f"{module}.CONNECT_SECONDS", 0.4)
+    monkeypatch.setattr(retry, "CONNECT_SECONDS", 0.4)
     yield slow
     slow.ended.set()
 
