@@ -61,8 +61,9 @@ Implementation
 ==============
 
 The logic is written once, as coroutines in ``core/``. The blocking client (``client.py``) runs them
-over ``sync_io.py``, and the asyncio client over the I/O in ``aio/``. ``compat.py`` keeps the module
-paths and names of earlier releases importable.
+over ``sync_io.py``, and the asyncio client over the I/O in ``aio/``. Both read responses with
+``base_io.py`` and ``framing.py``. ``compat.py`` keeps the module paths and names of earlier
+releases importable.
 """
 
 from anchor.client import compat

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 
-from anchor.client import connections, framing, sync_io
+from anchor.client import base_io, connections, framing, sync_io
 from anchor.client.core import backoff, lock_queue, retry
 from anchor.client.discovery import plan
 
@@ -146,6 +146,8 @@ def install() -> None:
     if aio_connection := modules.get(_PREFIX + "aio.connection"):
         for name in ("MAX_HEAD_BYTES", "MAX_LINE_BYTES", "Body", "Head", "take_head"):
             setattr(aio_connection, name, getattr(framing, name))
+        vars(aio_connection)["Stream"] = base_io.Stream
+    vars(sync_io)["describe_read_error"] = connections.describe_error
     for names in map(vars, modules.values()):
         names.update({old: names[new] for old, new in RENAMED.items() if new in names})
     vars(plan)["Found"] = plan.StoredKey

@@ -8,8 +8,7 @@ A connection that a load balancer or firewall dropped silently looks like a slow
 client does not give up on a silent connection, but hedges: it also sends the request on a new
 connection, if that is safe, and takes the first conclusive response.
 
-I/O is behind the :class:`Connection` protocol, implemented in :mod:`anchor.client.sync_io` and
-:mod:`anchor.client.aio.connection`.
+I/O is behind the :class:`Connection` protocol, implemented in :mod:`anchor.client.base_io`.
 """
 
 from __future__ import annotations
@@ -550,6 +549,8 @@ def describe_error(error: Exception) -> str:
     """Return a short description of a connection error."""
     if isinstance(error, http.client.RemoteDisconnected):
         return "closed without a response"
+    if isinstance(error, http.client.IncompleteRead):
+        return "the response is incomplete"
     if isinstance(error, ssl.SSLError) and "EOF" in str(error):  # the class varies with Python
         return "closed without a TLS close_notify"
     if isinstance(error, ssl.SSLError) and error.reason:

@@ -84,13 +84,15 @@ def take_head(received: bytearray, method: str, *, ended: bool) -> Head | None:
         if match is None:
             raise http.client.IncompleteRead(bytes(received))
         del received[:size]
-        return Head(head.status, head.headers, head.length, bool(head.chunked), head.will_close)
+        is_chunked = bool(head.chunked) and method != "HEAD"
+        return Head(head.status, head.headers, head.length, is_chunked, head.will_close)
 
 
 class Body:
     """Parses a response body with the framing that its head declares (RFC 9112 §6.3)."""
 
     def __init__(self, head: Head) -> None:
+        self.headers = head.headers
         self._is_chunked = head.chunked
         # bytes left in the chunk; None: until EOF
         self._remaining = 0 if self._is_chunked else head.length

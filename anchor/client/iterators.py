@@ -74,11 +74,7 @@ class _Events(Closing, _Iterator[T]):
 
     def forked(self) -> None:
         """Leave the connection to the parent process; the child reconnects on its next read."""
-        stream = self._source.detach()
-        if self._reading.locked():
-            # The reading thread does not exist in the child, and closing would wait for it.
-            self._parent_stream = stream
-        elif stream is not None:
+        if (stream := self._source.detach()) is not None:
             stream.close()
         self._reading = threading.Lock()
 

@@ -11,30 +11,29 @@ import http.client
 import io
 import math
 import select
-import socket
 import ssl
 import threading
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from anchor.client.base_io import BaseConnection, BaseSocket, Stream
 from anchor.client.clock import clock
-from anchor.client.connections import INTERIM_STATUSES, Response, describe_error, serialize_request
+from anchor.client.connections import INTERIM_STATUSES
 from anchor.client.core.credentials import open_connection
 from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping
+    import socket
+    from collections.abc import Callable, Coroutine
 
     from anchor.client.connections import Request
     from anchor.client.core.credentials import Credentials
-    from anchor.client.core.token_file import FileToken
 
 T = TypeVar("T")
 
-_READ_BYTES = 1 << 20
+_RECEIVE_BYTES = 1 << 16
 _MAX_POLL_SECONDS = 86_400.0
-_INCOMPLETE = "the response is incomplete"
 
 
 def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
@@ -60,22 +59,35 @@ class Closing:
         raise NotImplementedError
 
 
-class Connection:
-    """An open connection. All operations time out at ``timed.deadline``."""
+class Download(Stream, Closing):
+    """A streamed response body. Each read times out after ``timeout`` seconds."""
 
-    def __init__(
-        self,
-        endpoint: str,
-        sock: TimedSocket,
-        auth_headers: Mapping[str, str],
-        token: FileToken | None = None,
-    ) -> None:
-        self.endpoint = endpoint
-        self.timed = sock
-        self._method = "GET"  # of the last request
-        self._response: http.client.HTTPResponse | None = None
-        self.auth_headers = auth_headers  # the Authorization header, if any
-        self.token = token
+    timeout = 0.0
+    _unread = b""
+
+    def read(self, size: int) -> bytes:
+        """Return up to ``size`` bytes, or b"" at the end. Raises Unreachable on failure."""
+        chunk = self._unread or run_sync(self.read_chunk(self.timeout))
+        self._unread = chunk[size:]
+        return chunk[:size]
+
+    async def read_chunk(self, seconds: float) -> bytes:
+        """Read the next chunk. An interruption closes the stream, since it may split a chunk."""
+        try:
+            return await super().read_chunk(seconds)
+        except Unreachable:
+            raise
+        except BaseException:
+            self.abort()  # a forked child may share the socket
+            self.close()
+            raise
+
+
+class Connection(BaseConnection["TimedSocket"]):
+    """A connection that blocks. All operations time out at ``timed.deadline``."""
+
+    _make_stream = Download
+    _method = "GET"  # of the last request
 
     async def write_request(self, request: Request, deadline: float) -> None:
         self.send_request(request, deadline)
@@ -83,54 +95,25 @@ class Connection:
     async def wait_readable(self, seconds: float) -> bool:
         return self.timed.wait_readable(seconds)
 
-    def limit_stalls(self, seconds: float) -> None:
-        self.timed.stall_seconds = seconds
-
-    async def read_response(self, request: Request) -> tuple[Response, bool]:
-        response = self.getresponse()
-        if request.is_streaming and response.status == 200:
-            return Response(200, response.headers, b"", Download(self, response)), False
-        with response:
-            if response.length is not None and response.length <= _READ_BYTES:  # the common case
-                body = response.read()
-            else:  # allocate for the bytes received, not the declared length
-                body = b"".join(iter(lambda: response.read(_READ_BYTES), b""))
-        if response.length:  # shorter than its Content-Length
-            raise http.client.IncompleteRead(body, response.length)
-        return Response(response.status, response.headers, body), not response.will_close
-
-    def getresponse(self) -> http.client.HTTPResponse:
-        """Read the response head. A truncated head raises IncompleteRead."""
-        response = http.client.HTTPResponse(self.timed, method=self._method)  # type: ignore[arg-type]
-        try:
-            response.begin()
-            while response.status in INTERIM_STATUSES:  # ``http.client`` skips only 100.
-                response.headers = None  # type: ignore[assignment]  # lets it read another head
-                response.begin()
-        except BaseException:
-            response.close()
-            raise
-        if self.timed.at_eof:  # EOF within the head
-            response.close()
-            raise http.client.IncompleteRead(b"")
-        self._response = response
-        return response
-
     def send_request(self, request: Request, deadline: float) -> None:
         """Send a request, and set the deadline for it and its response."""
         self.timed.deadline = deadline
         self._method = request.method
-        request = request.with_headers(**self.auth_headers)
-        self.timed.sendall(serialize_request(self.endpoint, request))
+        self.timed.sendall(self._serialize(request))
 
-    def close(self) -> None:
-        """Close the socket, which an unread response would keep open."""
-        self.timed.close()
-        if self._response is not None:
-            self._response.close()
+    def getresponse(self) -> http.client.HTTPResponse:
+        """Leave the response to ``http.client``, for a caller that reads only a part of its body.
 
-    def fileno(self) -> int:
-        return self.timed.fileno()
+        A truncated head raises IncompleteRead.
+        """
+        response = http.client.HTTPResponse(self.timed, method=self._method)  # type: ignore[arg-type]
+        response.begin()
+        while response.status in INTERIM_STATUSES:  # ``http.client`` skips only 100.
+            response.headers = None  # type: ignore[assignment]  # lets it read another head
+            response.begin()
+        if self.timed.at_eof:
+            raise http.client.IncompleteRead(b"")
+        return response
 
 
 def connect(
@@ -172,94 +155,12 @@ def as_async_sleep(sleep: Callable[[float], None]) -> Callable[[float], Coroutin
     return async_sleep
 
 
-class Download(Closing):
-    """A streamed response body. Each read times out after ``timeout`` seconds."""
-
-    def __init__(
-        self, connection: Connection, response: http.client.HTTPResponse, timeout: float = 0.0
-    ) -> None:
-        self.endpoint = connection.endpoint
-        self._connection = connection
-        self._response = response
-        self.headers = response.headers
-        self.timeout = timeout
-
-    def close(self) -> None:
-        """Close the connection. If another thread is reading, call ``abort`` first."""
-        self._response.close()
-        self._connection.close()
-
-    def abort(self) -> None:
-        """Shut the connection down, which wakes a blocked reader."""
-        self._connection.timed.abort()
-
-    def read(self, size: int) -> bytes:
-        """Return up to ``size`` bytes, or b"" at the end. Raises Unreachable on failure."""
-        try:
-            self._connection.timed.deadline = clock() + self.timeout
-            chunk = self._response.read1(size)
-        except TimeoutError:
-            raise Unreachable(f"{self.endpoint} stopped sending data") from None
-        except (OSError, http.client.HTTPException, ValueError) as error:
-            reason = describe_read_error(error)
-            raise Unreachable(f"{self.endpoint} dropped the connection: {reason}") from None
-        if size and not chunk and self._response.length:  # shorter than its Content-Length
-            raise Unreachable(f"{self.endpoint} dropped the connection: {_INCOMPLETE}")
-        return chunk
-
-    async def read_chunk(self, seconds: float) -> bytes:
-        """Read the next chunk. An interruption closes the stream, since it may split a chunk."""
-        self.timeout = seconds
-        try:
-            return self.read(_READ_BYTES)
-        except Unreachable:
-            raise
-        except BaseException:
-            self.abort()  # a forked child may share the socket
-            self.close()
-            raise
-
-
-def describe_read_error(error: Exception) -> str:
-    """Return a short description of why a response was cut short."""
-    if isinstance(error, http.client.IncompleteRead):
-        return _INCOMPLETE
-    return describe_error(error)
-
-
-# --------------------------------------------------------------------- sockets
-# Blocking sockets whose operations share one deadline.
-#
-# A socket's own timeout restarts with every byte, so a trickling server could block the client
-# forever. The timeout is therefore reset before each operation to the time remaining.
-
-
-class BaseSocket:
-    """The part of a socket that both clients share. ``deadline`` is on the client's clock."""
-
-    def __init__(self, sock: socket.socket, deadline: float) -> None:
-        self.deadline = deadline
-        self.stall_seconds = math.inf  # the limit for a single read or write
-        self.peeked = b""  # what ``wait_readable`` has taken from the socket
-        self._sock = sock
-        self._expects_tickets = False
-
-    def fileno(self) -> int:
-        """Return the file descriptor, or -1 after ``close``."""
-        return self._sock.fileno()
-
-    def abort(self) -> None:
-        """Shut the connection down, which wakes a thread or task that waits on it."""
-        with contextlib.suppress(OSError):  # already disconnected
-            self._sock.shutdown(socket.SHUT_RDWR)
-
-    def close(self) -> None:
-        """Close the socket, once the files from ``makefile`` are closed. No task may wait on it."""
-        self._sock.close()
-
-
 class TimedSocket(BaseSocket):
-    """The socket interface that ``http.client`` needs."""
+    """A blocking socket whose operations share one deadline.
+
+    A socket's own timeout restarts with every byte, so a trickling server could block the client
+    forever. The timeout is therefore reset before each operation to the time remaining.
+    """
 
     at_eof = False  # the last read returned EOF
 
@@ -291,9 +192,12 @@ class TimedSocket(BaseSocket):
         self.apply_deadline()
         return self._sock.recv(size)
 
+    async def receive(self) -> bytes:
+        return self.recv(_RECEIVE_BYTES)
+
     def makefile(self, _mode: str) -> io.BufferedReader:
         """Return a file for reading, which raises TimeoutError at the deadline."""
-        return io.BufferedReader(_DeadlineReader(self._sock.makefile("rb", buffering=0), self))
+        return io.BufferedReader(_DeadlineReader(self))
 
     def wait_readable(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for data; return whether there is any."""
@@ -322,25 +226,17 @@ class TimedSocket(BaseSocket):
 class _DeadlineReader(io.RawIOBase):
     """Reads from a socket, applying the deadline to each read."""
 
-    def __init__(self, raw: socket.SocketIO, timed: TimedSocket) -> None:
-        self._raw = raw
+    def __init__(self, timed: TimedSocket) -> None:
         self._timed = timed
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int | None:  # noqa: ANN401 - as in the base class
-        if self._timed.peeked:
-            buffer[:1] = self._timed.recv(1)
-            return 1
-        self._timed.apply_deadline()
-        size = self._raw.readinto(buffer)
-        self._timed.at_eof = size == 0
-        return size
-
-    def close(self) -> None:
-        self._raw.close()
-        super().close()
+        chunk = self._timed.recv(len(buffer))
+        buffer[: len(chunk)] = chunk
+        self._timed.at_eof = not chunk
+        return len(chunk)
 
 
 async def open_socket(

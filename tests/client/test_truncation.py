@@ -6,7 +6,6 @@ import socket
 import ssl
 import threading
 from contextlib import contextmanager, suppress
-from http.client import HTTPResponse
 from typing import TYPE_CHECKING
 
 import pytest
@@ -103,16 +102,13 @@ def test_a_truncated_response_is_an_error(
 def test_a_truncated_response_leaves_no_socket_open(
     certificates: Path, framing: str, virtual_sleep: RecordedSleep, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """``http.client`` hands the socket to a response that ends with its connection."""
-    sockets, responses = [], []  # These references keep the garbage collector from closing them.
+    sockets = []  # These references keep the garbage collector from closing them.
 
     class Recorded(ssl.SSLSocket):
         def do_handshake(self) -> None:
             sockets.append(self)
             super().do_handshake()
 
-    begin = HTTPResponse.begin
-    monkeypatch.setattr(HTTPResponse, "begin", lambda self: responses.append(self) or begin(self))
     monkeypatch.setattr(ssl.SSLContext, "sslsocket_class", Recorded)
     test_a_truncated_response_is_an_error(certificates, framing, virtual_sleep)
     assert {each.fileno() for each in sockets} == {-1}

@@ -199,6 +199,12 @@ def _body(head: bytes) -> Body:
     return Body(read)
 
 
+def test_response_to_head_has_no_chunks() -> None:
+    head = take_head(bytearray(HEAD), "HEAD", ended=False)
+    assert head is not None
+    assert Body(head).ended
+
+
 def test_truncated_body_is_an_error_unless_it_is_delimited_by_eof() -> None:
     for head, partial in (
         (HEAD, CHUNKS[:-2]),

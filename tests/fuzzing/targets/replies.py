@@ -1,7 +1,6 @@
 """Arbitrary bytes in place of a response, as received by the Python clients.
 
-The blocking client parses them with ``http.client``, and the asyncio client with
-``anchor.client.aio.connection``, a few bytes at a time. Both must get the same result.
+The clients' parser gets them a few bytes at a time, and must agree with ``http.client``.
 
 An input is a byte that selects the request, followed by the response.
 """
@@ -175,17 +174,17 @@ def fuzz(data: bytes) -> set[str]:
 
 
 def _recorded(request: Request, received: bytes) -> Response | str:
-    """Parse with both clients and compare. Return the response or an error label."""
-    one, other = _by_blocking(request, received), _by_asyncio(request, received)
-    if not _is_http(received):  # the clients may disagree about invalid HTTP
+    """Parse with both parsers and compare. Return the response or an error label."""
+    one, other = _by_client(request, received), _by_standard_library(request, received)
+    if not _is_http(received):  # the parsers may disagree about invalid HTTP
         return one
     if isinstance(one, Response) and isinstance(other, Response):
         same = [(a.status, a.headers.items(), a.body) for a in (one, other)]
-        require(same[0] == same[1], "the clients parse it differently", *same)
+        require(same[0] == same[1], "the parsers disagree", *same)
     else:
         require(
             isinstance(one, str) and isinstance(other, str),
-            "only one client accepts it",
+            "only one parser accepts it",
             one,
             other,
         )
@@ -199,7 +198,7 @@ def _is_http(received: bytes) -> bool:
         return False
 
 
-def _by_blocking(request: Request, received: bytes) -> Response | str:
+def _by_standard_library(request: Request, received: bytes) -> Response | str:
     here, there = socket.socketpair()
     with here, there:
         there.sendall(received)
@@ -208,7 +207,11 @@ def _by_blocking(request: Request, received: bytes) -> Response | str:
         connection = sync_io.Connection(ENDPOINT, timed, {})
         try:
             connection.send_request(request, timed.deadline)
-            return run_sync(connection.read_response(request))[0]
+            with connection.getresponse() as response:
+                body = b"".join(iter(lambda: response.read(1 << 16), b""))
+            if response.length:
+                return "truncated"
+            return Response(response.status, response.headers, body)
         except TRANSPORT_ERRORS as error:
             return kind_of(error)
         finally:
@@ -228,7 +231,7 @@ class _SlowSocket:
         return chunk
 
 
-def _by_asyncio(request: Request, received: bytes) -> Response | str:
+def _by_client(request: Request, received: bytes) -> Response | str:
     slow: Any = _SlowSocket(received)
     try:
         return run_sync(aio.Connection(ENDPOINT, slow, {}).read_response(request))[0]
