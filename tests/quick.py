@@ -8,10 +8,12 @@ from pathlib import Path
 # CI runs these without root, and leaves them out of the system tier.
 TESTS = (
     "tests/cli/test_manual.py",
+    "tests/conventions/test_effect_phrases.py",
     "tests/docs/test_documents.py",
     "tests/event_loop/test_permanent.py::test_every_task_with_a_loop_is_guarded_or_known_to_be_temporary",
     "tests/mutants/test_catalog.py",
     "tests/past/test_document.py",
+    "tests/raft/test_purity.py",
     "tests/released/test_client_imports.py",
     "tests/released/test_doctor.py::test_doctor_knows_every_flag_that_a_release_lacks",
     "tests/released/test_responses.py::test_the_released_interface_is_unchanged",

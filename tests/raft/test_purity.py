@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 import anchor.raft
+from anchor.conventions import protocols
 
-SOURCES = sorted(Path(anchor.raft.__file__).parent.glob("*.py"))
+SOURCES = [*sorted(Path(anchor.raft.__file__).parent.glob("*.py")), Path(protocols.__file__)]
 ALLOWED = {
     "__future__", "bisect", "collections", "dataclasses", "enum", "functools", "heapq",
     "itertools", "json", "math", "operator", "random", "struct", "types", "typing",
@@ -31,7 +32,7 @@ def imported(source: Path) -> set[str]:
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.stem)
 def test_the_core_imports_no_io_modules(source: Path) -> None:
     for name in imported(source):
-        own = name == "anchor.raft" or name.startswith("anchor.raft.")
+        own = name in {"anchor.raft", protocols.__name__} or name.startswith("anchor.raft.")
         assert own or name.split(".")[0] in ALLOWED, f"{source.name} imports {name}"
 
 
