@@ -90,6 +90,9 @@ def test_canceled_call_does_not_affect_the_next_one(
                 for value in (f"{number}", f"{number} again"):
                     await client.put("k", value)
                     assert await client.get("k") == value.encode()
+                if call == "close" and was_interrupted:  # It continues in the background.
+                    async with asyncio.timeout(30):
+                        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
                 assert len(asyncio.all_tasks()) == 1
             if not was_interrupted:
                 return number
