@@ -66,8 +66,15 @@ class Download(Stream, Closing):
     _unread = b""
 
     def read(self, size: int) -> bytes:
-        """Return up to ``size`` bytes, or b"" at the end. Raises Unreachable on failure."""
+        """Return up to ``size`` bytes, or b"" at the end. Raises Unreachable on failure.
+
+        A negative size returns the bytes that are available.
+        """
+        if size == 0:
+            return b""
         chunk = self._unread or run_sync(self.read_chunk(self.timeout))
+        if size < 0:
+            size = len(chunk)
         self._unread = chunk[size:]
         return chunk[:size]
 

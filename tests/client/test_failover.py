@@ -171,6 +171,27 @@ def test_download_needs_status_200() -> None:
         downloaded(client)
 
 
+@pytest.mark.blocking
+@pytest.mark.parametrize("size", [-1, 1, 2, 100])
+def test_download_is_complete_with_any_read_size(size: int) -> None:
+    with (
+        FakeNode(Reply(200, b"value")) as node,
+        Client(node.endpoint) as client,
+        open_download(client, Request("GET", "/snapshot")) as download,
+    ):
+        assert b"".join(iter(lambda: download.read(size), b"")) == b"value"
+
+
+@pytest.mark.blocking
+def test_reading_no_bytes_of_a_download_does_not_wait() -> None:
+    with (
+        FakeNode(Act.FALL_SILENT) as node,
+        Client(node.endpoint) as client,
+        open_download(client, Request("GET", "/snapshot")) as download,
+    ):
+        assert download.read(0) == b""
+
+
 def test_status_of_an_unjoined_node_is_the_last_resort(closed_endpoint: str) -> None:
     with (
         FakeNode(not_joined) as node,
