@@ -66,7 +66,7 @@ class _StreamCheck:
 
 
 class WatchThread:
-    """Watches one prefix on one endpoint until it is stopped.
+    """Watches one prefix until it is stopped. It fails over from ``endpoint`` to other members.
 
     It reports the changes after revision ``since``, or from now on if that is None.
     """
