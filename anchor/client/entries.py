@@ -1,4 +1,4 @@
-"""The result types for keys, listings and changes, and their JSON parsers."""
+"""The result types for keys, listings, changes, ``log`` and ``diff``, and their JSON parsers."""
 
 from __future__ import annotations
 
@@ -191,10 +191,6 @@ def bytes_of(text: Any, encoding: Any) -> bytes:  # noqa: ANN401 - any JSON valu
     if not isinstance(text, str) or encoding not in {"utf-8", "base64"}:
         raise ValueError(encoding)
     return text.encode() if encoding == "utf-8" else base64.b64decode(text, validate=True)
-
-
-# --------------------------------------------------------------------- history
-# The results of ``log`` and ``diff``, and their JSON parsers.
 
 
 @dataclass(frozen=True, slots=True)

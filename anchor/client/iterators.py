@@ -1,4 +1,7 @@
-"""The iterators of the blocking client: over events, over pages of results and over ticks."""
+"""The iterators of the blocking client: over events, over pages of results and over ticks.
+
+The iterators over pages read their first page when they are created.
+"""
 
 from __future__ import annotations
 
@@ -57,10 +60,6 @@ class _Iterator(Generic[T]):
         if item is None:
             raise StopIteration
         return item
-
-
-# --------------------------------------------------------------------- events
-# The iterators over changes and over election leaders.
 
 
 class _Events(Closing, _Iterator[T]):
@@ -122,10 +121,6 @@ class Leaders(_Events[Leader]):
     """Yields the current leader, then each new one. Call ``close``, or use ``with``."""
 
 
-# --------------------------------------------------------------------- pages
-# The iterators over results that are read a page at a time. They read the first page at once.
-
-
 class BaseHistory(Generic[T]):
     """The attributes that the blocking and the asyncio ``History`` share."""
 
@@ -176,9 +171,6 @@ class History(BaseHistory[T], _Iterator[T]):
 
     def __init__(self, reader: PageReader[T]) -> None:  # The name is released.
         super().__init__(reader)
-
-
-# --------------------------------------------------------------------- ticks
 
 
 class Ticks(Closing):

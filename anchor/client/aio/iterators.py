@@ -56,10 +56,6 @@ class _Iterator(AwaitsToSelf, Generic[T]):
             self._has_started = True
 
 
-# --------------------------------------------------------------------- events
-# The iterators over changes and over election leaders.
-
-
 class _Events(AsyncClosing, _Iterator[T]):
     """An asynchronous iterator that yields events until it is closed."""
 
@@ -105,10 +101,6 @@ class Leaders(_Events[Leader]):
     """Yields the current leader, then each new one. Call ``close``, or use ``async with``."""
 
 
-# --------------------------------------------------------------------- pages
-# The iterators over results that are read a page at a time.
-
-
 class Items(_Iterator[Entry]):
     """See :class:`anchor.client.Items`. It starts when it is awaited, entered or iterated."""
 
@@ -130,9 +122,6 @@ class History(BaseHistory[T], _Iterator[T]):
 
     def __init__(self, reader: PageReader[T]) -> None:  # The name is released.
         super().__init__(reader)
-
-
-# --------------------------------------------------------------------- ticks
 
 
 class Ticks(AsyncClosing):

@@ -1,4 +1,7 @@
-"""The configuration of the blocking client."""
+"""The configuration of the blocking client.
+
+It runs on threads or greenlets whose every wait can be interrupted.
+"""
 
 from __future__ import annotations
 
@@ -177,9 +180,6 @@ atexit.register(close_all_of, None)
 call_after_fork(_continue_all_in_child)
 call_in_uwsgi_worker(_start_deferred)
 
-
-# --------------------------------------------------------------------- threads
-# The runtime of a blocking configuration: threads or greenlets whose every wait can be ended.
 
 T = TypeVar("T")
 

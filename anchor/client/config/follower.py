@@ -114,18 +114,6 @@ class Follower:
             watch.disconnect()
 
 
-# --------------------------------------------------------------------- prober
-# Confirms with linearizable reads that a configuration is current.
-#
-# A probe lists the prefix, which needs no permission beyond reading it, and so learns the cluster's
-# revision. If the mirror is behind that, the missing revisions may have changed only other keys.
-# The watch would say so within five seconds. To know at once, the probe compares the listed keys
-# and their ``mod_revision`` with the mirror, if there are few or if a caller is waiting.
-#
-# The comparison also exposes a watch that delivers nothing because its node is silent or cut off,
-# and a cluster that was replaced by another. Both make the follower reload, from a node that
-# responds.
-
 INTERVAL_SECONDS = 2.0
 MIN_PAUSE_SECONDS = 0.01  # between two probes, however many callers wait
 FEW_KEYS = 100
@@ -135,7 +123,18 @@ STUCK_SECONDS = 1.5
 
 
 class Prober:
-    """Probes the cluster regularly, and whenever ``wait_for`` requests it."""
+    """Probes the cluster regularly, and whenever ``wait_for`` requests it.
+
+    Probes are linearizable reads that confirm that a configuration is current. A probe lists the
+    prefix, which needs no permission beyond reading it, and so learns the cluster's revision. If
+    the mirror is behind that, the missing revisions may have changed only other keys. The watch
+    would say so within five seconds. To know at once, the probe compares the listed keys and their
+    ``mod_revision`` with the mirror, if there are few or if a caller is waiting.
+
+    The comparison also exposes a watch that delivers nothing because its node is silent or cut off,
+    and a cluster that was replaced by another. Both make the follower reload, from a node that
+    responds.
+    """
 
     def __init__(
         self, operations: Operations[Any], mirror: Mirror[Any], follower: Follower
@@ -212,19 +211,17 @@ class Prober:
         return clock() - self._outdated[1] >= STUCK_SECONDS
 
 
-# --------------------------------------------------------------------- callbacks
-# Reports a configuration's changes and errors to the application.
-#
-# Nothing is queued. When a callback returns, the next call describes the step from the snapshot
-# that it was given to the newest one. A slow callback therefore holds one old snapshot at most.
-
 T = TypeVar("T")
 
 _log = logging.getLogger("anchor.client")
 
 
 class Callbacks(Generic[K]):
-    """Calls ``on_change`` and ``on_error``, one call at a time."""
+    """Calls ``on_change`` and ``on_error``, one call at a time.
+
+    Nothing is queued. When a callback returns, the next call describes the step from the snapshot
+    that it was given to the newest one. A slow callback therefore holds one old snapshot at most.
+    """
 
     def __init__(
         self,

@@ -198,9 +198,6 @@ def _is_permanent(error: ClientError) -> bool:
     return isinstance(error, BadCredentials) or not is_transient(error)
 
 
-# --------------------------------------------------------------------- runtime
-# What the coroutines of a configuration need from threads or from asyncio.
-
 T = TypeVar("T")
 
 STEP_KEYS = 1000
@@ -229,10 +226,6 @@ class Runtime(Protocol):
 async def sleep(runtime: Runtime, seconds: float) -> None:
     """Wait for this long, unless the configuration is closed."""
     await runtime.wait_until(lambda: False, seconds)
-
-
-# --------------------------------------------------------------------- view
-# The reading side of a configuration, which is the same in both clients.
 
 
 class _Copy(threading.local):

@@ -79,12 +79,6 @@ class ConfigUpdate(Generic[K]):
     changed: Mapping[K, bytes | None]
 
 
-# --------------------------------------------------------------------- tree
-# An immutable sorted map whose versions share most of their memory.
-#
-# It is a copy-on-write B+ tree of height two. A change copies one leaf and the list of leaves,
-# which has one pointer for some hundred keys. Readers of older versions need no lock.
-
 MAX_LEAF_KEYS = 512
 
 Record: TypeAlias = tuple[bytes, int]
@@ -92,7 +86,12 @@ Record: TypeAlias = tuple[bytes, int]
 
 
 class Tree:
-    """One version of the map. Leaf ``i`` has the keys from ``bounds[i - 1]`` to ``bounds[i]``."""
+    """One version of a map. Leaf ``i`` has the keys from ``bounds[i - 1]`` to ``bounds[i]``.
+
+    The map is immutable and sorted, and its versions share most of their memory. It is a
+    copy-on-write B+ tree of height two. A change copies one leaf and the list of leaves, which has
+    one pointer for some hundred keys. Readers of older versions need no lock.
+    """
 
     __slots__ = ("bounds", "leaves", "size")
 

@@ -65,9 +65,6 @@ def detect_fork() -> None:
 os.register_at_fork(after_in_child=detect_fork)
 
 
-# --------------------------------------------------------------------- uWSGI
-
-
 _uwsgi: Any = sys.modules.get("uwsgi")  # uWSGI adds it before it loads the application
 _IS_UWSGI = hasattr(_uwsgi, "has_threads")
 

@@ -207,21 +207,6 @@ class _DeduplicationUnsupported(Exception):  # noqa: N818 - control flow, not an
     """The cluster cannot deduplicate this write, which was not sent."""
 
 
-# --------------------------------------------------------------------- session pool
-# Client sessions, which make writes safe to retry (Raft thesis §6.3).
-#
-# The cluster caches the responses to each session's recent writes by sequence number. A retried
-# write gets the original response and is not applied again.
-#
-# 1. A session has one write in flight, so each writing thread takes its own session.
-# 2. Sequence numbers are consecutive, and each is used for only one request. A session whose last
-#    write has an unknown outcome is abandoned.
-# 3. Each write acknowledges the previous response, so that the cluster can evict it.
-# 4. A session that was idle for more than SAFE_FRACTION of its TTL is abandoned. The client
-#    measures this on its own clock from when a write was first sent, which is before the cluster
-#    starts counting.
-# 5. Abandoned sessions expire. ``close`` deletes the others if it can do so quickly.
-
 TTL_SECONDS = 60.0
 """The minimum TTL. It is raised for long timeouts, because a call must not outlive its session."""
 
@@ -233,7 +218,21 @@ CLOSE_SECONDS = 1.0
 
 
 class SessionPool:
-    """A thread-safe LIFO pool of idle sessions."""
+    """A thread-safe LIFO pool of idle sessions.
+
+    Sessions make writes safe to retry (Raft thesis §6.3). The cluster caches the responses to each
+    session's recent writes by sequence number. A retried write gets the original response and is
+    not applied again.
+
+    1. A session has one write in flight, so each writing thread takes its own session.
+    2. Sequence numbers are consecutive, and each is used for only one request. A session whose last
+       write has an unknown outcome is abandoned.
+    3. Each write acknowledges the previous response, so that the cluster can evict it.
+    4. A session that was idle for more than SAFE_FRACTION of its TTL is abandoned. The client
+       measures this on its own clock from when a write was first sent, which is before the cluster
+       starts counting.
+    5. Abandoned sessions expire. ``close`` deletes the others if it can do so quickly.
+    """
 
     def __init__(self, caller: RetryingCaller, ttl_seconds: float) -> None:
         self.closed = False

@@ -166,10 +166,6 @@ class LogReader(PageReader[HistoryChange]):
             self._query["since"] = backward.extent.from_revision
 
 
-# --------------------------------------------------------------------- queries
-# Checks the arguments that select keys and points, and builds the readers for them.
-
-
 def log_reader(  # noqa: PLR0913 - the query's options
     call: Call,
     keys: dict[str, object],

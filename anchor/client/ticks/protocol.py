@@ -289,14 +289,6 @@ class TickProtocol:
         return self._datetime(time_ms).isoformat()
 
 
-# --------------------------------------------------------------------- record
-# The value of a schedule's key: the last claim, and all times that must not be claimed again.
-#
-# The latest claimed time alone would prevent duplicates, but one claim from a clock that is a year
-# ahead would then stop the schedule for a year. The record therefore holds ranges of claimed times,
-# and the gap before such a claim stays available. Ranges only ever grow and merge, so no time is
-# claimed twice, whatever the clocks say. Clocks decide only which gaps are given up.
-
 MAX_RANGES = 8
 
 MAX_SKEW_MS = 10_000
@@ -305,7 +297,14 @@ MAX_SKEW_MS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """The claims of one schedule. ``ranges`` are sorted and disjoint, and include their ends."""
+    """The claims of one schedule. ``ranges`` are sorted and disjoint, and include their ends.
+
+    This is the value of the schedule's key. The latest claimed time alone would prevent duplicates,
+    but one claim from a clock that is a year ahead would then stop the schedule for a year. The
+    record therefore holds ranges of claimed times, and the gap before such a claim stays available.
+    Ranges only ever grow and merge, so no time is claimed twice, whatever the clocks say. Clocks
+    decide only which gaps are given up.
+    """
 
     time_ms: int = 0
     owner: str = ""

@@ -145,9 +145,7 @@ def seconds_of(name: str, duration: object) -> float:
     return duration
 
 
-# --------------------------------------------------------------------- cron
-# Parses the five fields of a cron expression, as described in crontab(5).
-
+# The macros and the five fields of a cron expression follow crontab(5).
 _MACROS = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -259,9 +257,6 @@ def parse_expression(text: str) -> Expression:
         is_fixed_time=not (any_minute or any_hour or len(hours) == 24),
     )
 
-
-# --------------------------------------------------------------------- time zones
-# Finds time zones, and converts between datetimes and milliseconds since the Unix epoch.
 
 MILLISECOND = timedelta(milliseconds=1)
 

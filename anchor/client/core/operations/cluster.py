@@ -190,10 +190,6 @@ class ClusterOperations(BaseOperations):
         return None
 
 
-# --------------------------------------------------------------------- members
-# Builds a cluster's member list from one node's ``/status``.
-
-
 def members_in(status: dict[str, Any]) -> list[dict[str, Any]]:
     """Return all members, including the node that reported the status."""
     lag = status.get("replication_lag")
