@@ -7,6 +7,7 @@
 - Connections: ``tls.py`` establishes them, and makes them look like sockets.
 - Users: ``users.py`` defines the replicated records, and ``access_policy.py`` identifies callers
   and defines what each route requires. ``token_review.py`` finds tokens that need attention.
+  ``passwords.py`` hashes and verifies passwords.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class DirectoryLock:
     """An advisory lock on a permanent file. The kernel releases it when the process exits.
 
-    A network volume needs a heartbeat in addition: see below.
+    A network volume needs a heartbeat in addition (:mod:`anchor.storage.network_volume`).
     """
 
     def __init__(self, path: Path) -> None:

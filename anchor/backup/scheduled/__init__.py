@@ -8,4 +8,8 @@ time, the only result is an extra file.
 
 A low-priority process (``worker.py``) writes the backup from a snapshot (hard links). Neither
 a large data set nor a hung directory can therefore block the node or delay its shutdown.
+
+Start at ``scheduler.py``. ``assignment.py`` decides which node takes a backup, ``listing.py`` lists
+the existing ones, ``retention.py`` deletes the expired ones, and ``failures.py`` records what
+failed.
 """

@@ -32,7 +32,7 @@ _PREV_KV_TAG, _EVENTS_TAG = b"\x1a", b"\x5a"  # of Event.prev_kv and WatchRespon
 
 
 class EventFormat(NamedTuple):
-    """Encodes the events of a watch as a payload (see "fragments" below).
+    """Encodes the events of a watch as a payload (:class:`PayloadBuilder`).
 
     This implements the fan-out's ``WatchFormat``. The payload is empty if no event is selected.
     ``first`` and ``end`` are stored keys that bound the range, or empty for no bound. ``fragment``

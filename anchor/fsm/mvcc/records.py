@@ -12,7 +12,7 @@ lead from a deleted key to its history.
 The end of a large session has a record of its own, which names the session and lists no changes
 (:mod:`anchor.fsm.mvcc.revocations`).
 
-Since protocol 5, both kinds end with their time and authors (see "stamps" below).
+Since protocol 5, both kinds end with their time and authors (:class:`Stamps`).
 """
 
 from __future__ import annotations
@@ -356,7 +356,7 @@ _pack_footer = _FOOTER.pack
 class RecordTimes(NamedTuple):
     """The time of a record's changes, and that of the revision before them (0 if unknown).
 
-    Its run (see below) consists of the revisions after ``run_after``.
+    Its run (``clock_runs.py``) consists of the revisions after ``run_after``.
     """
 
     time_us: int
