@@ -23,6 +23,9 @@ func locks() result {
 	for i := range mutexes {
 		session, err := concurrency.NewSession(pool[i%len(pool)])
 		check(err)
+		if *waves > 0 {
+			session.Orphan() // Its keepalives follow the real clock, and would change the batches.
+		}
 		mutexes[i] = concurrency.NewMutex(session, key(writtenPrefix, i))
 	}
 	defer requireNothingWritten()
