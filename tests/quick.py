@@ -7,6 +7,7 @@ from pathlib import Path
 
 # CI runs these without root, and leaves them out of the system tier.
 TESTS = (
+    "tests/benchmarks/test_special_cases.py",
     "tests/cli/test_manual.py",
     "tests/conventions/test_effect_phrases.py",
     "tests/docs/test_documents.py",

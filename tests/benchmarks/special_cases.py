@@ -49,8 +49,8 @@ class SpecialCase(NamedTuple):
 SPECIAL_CASES = {
     "shared-rounds": SpecialCase(
         "anchor/node/requests/group_commit.py",
-        "if not arrived and writes > 1:",
-        "if False:",
+        "return writes > 1 or bool(self._arrived)",
+        "return False",
         ("put", "update"),
     ),
     "range-cache": SpecialCase(
