@@ -40,12 +40,16 @@ def counts_of(name, directory=ROOT):
     return counts
 
 
-@pytest.mark.parametrize("name", ["put-1", "lock"])
-def test_the_counts_repeat_within_one_percent(name):
+@pytest.mark.parametrize(("name", "system_call_error"), [("put-1", 0.01), ("lock", 0.05)])
+def test_the_counts_repeat(name, system_call_error):
+    """Batched requests make so few system calls that the phases of the timers show in them."""
     first, second = counts_of(name), counts_of(name)
-    assert len(first) == 3
-    for unit in first:
-        assert second[unit][unit] == pytest.approx(first[unit][unit], rel=0.01), unit
+    for unit, error in {
+        "bytecodes": 0.01,
+        "calls": 0.01,
+        "system calls": system_call_error,
+    }.items():
+        assert second[unit][unit] == pytest.approx(first[unit][unit], rel=error), unit
 
 
 def test_added_work_is_counted_exactly(tmp_path):
