@@ -58,7 +58,11 @@ def test_killed_holder_is_taken_over_after_its_heartbeats_stop(tmp_path: Path) -
     VolumeHeartbeat(tmp_path).release()
 
 
-def test_paused_holder_stops_writing_after_a_takeover(tmp_path: Path) -> None:
+def test_paused_holder_stops_writing_after_a_takeover(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A paused holder writes no heartbeat, which could overwrite the other node's name.
+    monkeypatch.setattr("anchor.storage.network_volume.HEARTBEAT_SECONDS", 60)
     with closing(DataDirectory.open(tmp_path, "n1")) as stopped:
         stopped.set_cluster_id("c")
         (tmp_path / HOLDER_FILE).write_text("another elsewhere 1")
