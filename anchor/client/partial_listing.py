@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from anchor.client.connections import Request
@@ -50,8 +50,11 @@ def readable_pages(
     consistency: str,
     on_restricted: Callable[[], None],
     **parameters: bytes | int | None,
-) -> Iterator[Response]:
-    """Yield the pages of ``/kv`` or ``/locks``, and call back if the user may read only a part."""
+) -> Iterator[tuple[Response, dict[str, Any]]]:
+    """Yield each response of ``/kv`` or ``/locks`` with its parsed page.
+
+    ``on_restricted`` is called if the user may read only a part.
+    """
     call, is_restricted = client._call, False  # noqa: SLF001 - no public method lists a part
     after: bytes | None = b""
     while after is not None:
@@ -66,8 +69,9 @@ def readable_pages(
             response, is_restricted = readable_page(call, request, prefix), True
             on_restricted()
         with parsing(response):
-            after = next_key_in(json_object(response))
-        yield response
+            page = json_object(response)
+            after = next_key_in(page)
+        yield response, page
 
 
 def readable_values(
@@ -82,8 +86,7 @@ def readable_values(
     pages = readable_pages(
         client, "/kv", prefix, consistency, on_restricted, values=b"true", revision=revision
     )
-    for response in pages:
-        page = json_object(response)
+    for response, page in pages:
         with parsing(response):
             revision = revision_of(response) or None
             for entry in page["entries"]:

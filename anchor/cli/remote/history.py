@@ -135,8 +135,8 @@ def list_pages(
     client: Client, route: str, prefix: bytes, consistency: str, **parameters: bytes | int | None
 ) -> Iterator[dict[str, Any]]:
     """Yield the pages of ``/kv`` or ``/locks``, with a note if the user may read only a part."""
-    responses = readable_pages(client, route, prefix, consistency, note_restriction, **parameters)
-    return map(json_object, responses)
+    pages = readable_pages(client, route, prefix, consistency, note_restriction, **parameters)
+    return (page for _, page in pages)
 
 
 def await_history(client: Client, prefix: bytes, revision: int | None, consistency: str) -> None:
