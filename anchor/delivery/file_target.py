@@ -16,9 +16,9 @@ from anchor.delivery.files import explained
 from anchor.delivery.reconciler import Reconciler
 from anchor.delivery.survivor import ContentKeptError
 from anchor.delivery.target import CheckError, DeliveryError, NoKeysError, StoppedError
+from anchor.formats.syntax.checker import Outline, is_empty, outline_of, syntax_of
 from anchor.runner.command import CommandError, describe_exit
 from anchor.runner.supervisor import Stopped, Supervisor
-from anchor.syntax.checker import Outline, is_empty, outline_of, syntax_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,6 +15,7 @@ module has its reader and any writer.
 ``profiles``       chooses among the documents of a YAML or properties file
 ``directory``      one key for each file
 ``text``           decodes a file, and names a format that is not supported
+``syntax``         checks JSON, YAML and TOML, also for editors and ``sync``
 ``keys``           the input and the error of the writers
 =================  =============================================================================
 """

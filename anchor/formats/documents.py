@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from anchor.conventions.text import printable
 from anchor.formats.keys import USE_RAW
 from anchor.formats.profiles import CONDITION, Document, choose, override
+from anchor.formats.syntax.toml import parse_toml
+from anchor.formats.syntax.yaml_errors import explain
 from anchor.formats.text import ImportFormatError
-from anchor.syntax.toml import parse_toml
-from anchor.syntax.yaml_errors import explain
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

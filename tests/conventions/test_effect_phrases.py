@@ -50,7 +50,7 @@ MAY_MATCH = {
     "client/connections.py": "OpenSSL",
     "formats/csv_table.py": "Python's csv",
     "cli/options/loader.py": "Python's tomllib",
-    "syntax/toml.py": "Python's tomllib",
+    "formats/syntax/toml.py": "Python's tomllib",
     "node/witness/stores/s3.py": "S3",
 }
 """The modules that read errors which have no field for the purpose, and the errors' source."""

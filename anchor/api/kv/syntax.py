@@ -10,8 +10,8 @@ from anchor.api.http.body import parse_object
 from anchor.api.http.responses import Problem, bad_request, json_response, send
 from anchor.api.http.wsgi import read_json_body
 from anchor.event_loop.yielding import FairLock
+from anchor.formats.syntax.checker import review_edit
 from anchor.node.sync import in_thread
-from anchor.syntax.checker import review_edit
 
 if TYPE_CHECKING:
     import falcon

@@ -14,7 +14,7 @@ from anchor.client import ClientError
 from anchor.client.editing import EditConflictError
 from anchor.conventions.effects import Effect
 from anchor.conventions.units import format_short_size
-from anchor.syntax.checker import review_edit
+from anchor.formats.syntax.checker import review_edit
 from anchor.tui.canvas import Style
 from anchor.tui.model.expiry import recheck_delay
 from anchor.tui.text import at_revision, clip, format_count

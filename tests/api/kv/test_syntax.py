@@ -6,8 +6,8 @@ import gevent.monkey
 import pytest
 
 from anchor.api.kv.syntax import MAX_CHECKED_BYTES, MAX_REQUESTS
+from anchor.formats.syntax.checker import Review
 from anchor.security.access_policy import NO_CALLER, current_caller
-from anchor.syntax.checker import Review
 from tests.api.auth.secured_app import SecuredApp
 
 

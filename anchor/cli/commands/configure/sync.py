@@ -37,10 +37,10 @@ from anchor.delivery.files import Destination, explained, render
 from anchor.delivery.journal import Journal
 from anchor.delivery.source import read_input, warn_of_empty, warn_of_floor
 from anchor.delivery.target import DeliveryError, NoKeysError
+from anchor.formats.syntax.checker import syntax_of
 from anchor.formats.writers import FORMATS, format_of, typed_hint
 from anchor.runner.command import exit_by_signal, require_shell
 from anchor.runner.supervisor import HOOK, Supervisor
-from anchor.syntax.checker import syntax_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -34,9 +34,9 @@ from anchor.cli.terminal.output import (
 from anchor.client import ClientError
 from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
 from anchor.conventions.effects import Effect
+from anchor.formats.syntax.checker import review_edit
 from anchor.runner.command import SHELL, require_shell
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
-from anchor.syntax.checker import review_edit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

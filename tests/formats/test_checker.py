@@ -3,8 +3,8 @@
 import pytest
 
 from anchor.formats.documents import convert_document
+from anchor.formats.syntax.checker import Review, outline_of, review_edit
 from anchor.formats.text import ImportFormatError
-from anchor.syntax.checker import Review, outline_of, review_edit
 
 HELM = b"{{- if .Values.on }}\na: {{ .Values.a }}\n{{- end }}\n"
 ALIASES = "a0: &a0 x\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for n in range(99))

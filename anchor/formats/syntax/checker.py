@@ -12,8 +12,8 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from anchor.syntax.toml import TomlError, parse_toml
-from anchor.syntax.yaml_errors import NO_BREAK_SPACE, explain
+from anchor.formats.syntax.toml import TomlError, parse_toml
+from anchor.formats.syntax.yaml_errors import NO_BREAK_SPACE, explain
 
 if TYPE_CHECKING:
     from collections.abc import Callable
