@@ -1,7 +1,7 @@
 """File formats: converts files to keys, and keys to files.
 
-:mod:`anchor.importer` chooses the reader for a file, and ``writers`` chooses the writer. A format's
-module has its reader and any writer.
+:mod:`anchor.cli.importer` chooses the reader for a file, and ``writers`` chooses the writer. A
+format's module has its reader and any writer.
 
 =================  =============================================================================
 ``json_exports``   JSON lines, arrays and multi-line objects; the exports of Consul and etcd

@@ -16,7 +16,6 @@ PACKAGES = (
     "delivery",
     "discovery",
     "formats",
-    "importer",
     "runner",
     "etcd",
     "node",

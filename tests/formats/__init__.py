@@ -1,1 +1,1 @@
-"""Tests of anchor.formats and anchor.importer."""
+"""Tests of anchor.formats and anchor.cli.importer."""

@@ -7,8 +7,8 @@ import json
 from base64 import b64decode, b64encode
 from typing import TYPE_CHECKING, Any
 
+from anchor.cli.importer.readers import read_source
 from anchor.etcd import etcd_pb2 as pb
-from anchor.importer.readers import read_source
 
 if TYPE_CHECKING:
     import random

@@ -7,8 +7,8 @@ import re
 
 import pytest
 
+from anchor.cli.importer.readers import FORMATS, read_source
 from anchor.formats.text import ImportFormatError
-from anchor.importer.readers import FORMATS, read_source
 from tests.formats.samples import keys_of
 
 PHP = r"""[PHP]

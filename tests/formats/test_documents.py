@@ -4,8 +4,8 @@ import os
 
 import pytest
 
+from anchor.cli.importer.readers import read_directory
 from anchor.formats.text import ImportFormatError
-from anchor.importer.readers import read_directory
 from tests.formats.samples import keys_of, parse_lines
 
 PROPERTIES = r"""! Written by hand

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
+from anchor.cli.importer.readers import ImportSource, read_source
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot import bbolt, reader
 from anchor.formats.text import ImportFormatError
-from anchor.importer.readers import ImportSource, read_source
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply, problem
 from tests.debian import require_packages

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.cli.importer.readers import read_source
 from anchor.formats import json_exports
 from anchor.formats import text as text_files
 from anchor.formats.text import ImportFormatError
-from anchor.importer.readers import read_source
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply
 from tests.formats.samples import ENTRIES, FILES, TEXTS, parse_lines

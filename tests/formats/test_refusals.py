@@ -8,9 +8,9 @@ import json
 
 import pytest
 
+from anchor.cli.importer.readers import read_source
+from anchor.cli.importer.validation import validate
 from anchor.formats.text import ImportFormatError
-from anchor.importer.readers import read_source
-from anchor.importer.validation import validate
 
 HEADER = {"revision": 9}
 A, B = ({"key": key, "mod_revision": 5, "value": "MQ=="} for key in ("YQ==", "Yg=="))

@@ -10,11 +10,11 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.cli.importer.readers import read_typed
 from anchor.formats.json_exports import read_export
 from anchor.formats.keys import Keys, RenderError
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import content_of
-from anchor.importer.readers import read_typed
 
 PARSE = {"json": json.loads, "yaml": yaml.safe_load, "toml": tomllib.loads}
 DUMP = {"json": json.dumps, "toml": tomli_w.dumps}

@@ -2,8 +2,8 @@
 
 import pytest
 
+from anchor.cli.importer.validation import validate
 from anchor.formats.text import ImportFormatError
-from anchor.importer.validation import validate
 
 
 @pytest.mark.parametrize("line", [b"A=1", b"a,1", b'"Key" : "a"', b'{"kvs": []}'])

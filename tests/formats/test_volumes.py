@@ -7,9 +7,9 @@ from itertools import count
 
 import pytest
 
+from anchor.cli.importer.readers import read_directory
 from anchor.formats import directory
 from anchor.formats.text import ImportFormatError
-from anchor.importer.readers import read_directory
 
 OLD = {".env": "1", "db/host": "1", "db/port": "1", "gone": "1"}
 NEW = {".env": "2", "db/host": "2", "db/user": "2", "new": "2"}

@@ -30,6 +30,13 @@ from anchor.cli.commands.configure.options import (
     check_keep_case,
     check_prefixes,
 )
+from anchor.cli.importer.readers import (
+    FORMATS,
+    ImportSource,
+    read_directory,
+    read_source,
+    read_typed,
+)
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
@@ -66,7 +73,6 @@ from anchor.delivery.target import DeliveryError
 from anchor.formats.json_exports import read_export
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import typed_hint
-from anchor.importer.readers import FORMATS, ImportSource, read_directory, read_source, read_typed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -212,7 +218,7 @@ def _validated_source(
 def _validate(
     client: Client, read: Callable[[], ImportSource], size_bytes: int | None
 ) -> ImportSource:
-    from anchor.importer.validation import validate  # noqa: PLC0415 - imports the node's parser
+    from anchor.cli.importer.validation import validate  # noqa: PLC0415 - imports the node's parser
 
     try:
         content = read()

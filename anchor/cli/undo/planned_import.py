@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from typing import IO
 
+    from anchor.cli.importer.readers import ImportSource
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Entry
-    from anchor.importer.readers import ImportSource
 
 _MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.
 

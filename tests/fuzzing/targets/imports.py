@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.api.http.responses import Problem
 from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.limits import Limits
+from anchor.cli.importer.readers import read_source
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot import bbolt
 from anchor.formats.text import ImportFormatError
-from anchor.importer.readers import read_source
 from tests.formats.samples import FILES
 from tests.fuzzing.target import Target, kind_of, require
 

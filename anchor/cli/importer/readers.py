@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from typing import BinaryIO
 
-    from anchor.importer.etcd_snapshot import ProgressFactory
+    from anchor.cli.importer.etcd_snapshot import ProgressFactory
 
 FORMATS = ("csv", *ENV_FORMATS, "ini", *INI_FORMATS, "json", "jsonl", "properties", "toml", "yaml")
 """``json`` is one object of names and values, and ``jsonl`` any sequence of keys in JSON."""
@@ -326,7 +326,7 @@ def _is_separator_line(line: str) -> bool:
 
 
 def _read_snapshot(file: BinaryIO, size: int, progress: ProgressFactory) -> ImportSource:
-    from anchor.importer.etcd_snapshot import Snapshot  # noqa: PLC0415 - imports protobuf
+    from anchor.cli.importer.etcd_snapshot import Snapshot  # noqa: PLC0415 - imports protobuf
 
     snapshot, findings = Snapshot(file, progress), Findings(is_etcd=True)
     lines = _in_chunks(snapshot.lines(findings), size)
