@@ -29,7 +29,7 @@ def main() -> int:
 
     process.reset_streams_and_signals()
     if os.getpid() == 1:
-        from anchor.runner.signals import fork_init  # noqa: PLC0415 - see above
+        from anchor.agent.runner.signals import fork_init  # noqa: PLC0415 - see above
 
         fork_init()
     try:

@@ -31,11 +31,11 @@ _TABLE = {
         ".api.http.key_json .cli.commands.changes.diff_view .conventions.points",
     ".cli.commands.changes.log_view": ".cli.commands.changes.diff_view",
     ".cli.commands.configure.exec":
-        ".delivery.fallback .delivery.process_target .formats.typed_values .runner.checks "
-        ".runner.supervisor",
+        ".agent.delivery.fallback .agent.delivery.process_target .formats.typed_values "
+        ".agent.runner.checks .agent.runner.supervisor",
     ".cli.commands.configure.options":
-        "hashlib .conventions.rollouts .delivery.rollout.fleet .delivery.rollout.host "
-        ".delivery.survivor",
+        "hashlib .conventions.rollouts .agent.delivery.rollout.fleet .agent.delivery.rollout.host "
+        ".agent.delivery.survivor",
     ".cli.commands.read_write.keys":
         "shlex .api.http.key_json .cli.remote.routes .cli.remote.shell_commands .client.entries",
     ".cli.options.loader": ".cli.options.etcd_flags",
@@ -71,9 +71,9 @@ _TABLE = {
     ".client.framing": "http.client",
     ".client.history.reader": ".client.entries .client.history.points",
     ".client.sync_io": "http.client",
-    ".delivery.source":
+    ".agent.delivery.source":
         "copy .client.discovery.listing .conventions.instance_states .conventions.rollouts",
-    ".delivery.variables": ".reports.lines",
+    ".agent.delivery.variables": ".reports.lines",
     ".formats.env_file": ".formats.text",
     ".formats.writers":
         ".formats.directory .formats.documents .formats.properties .formats.typed_values",

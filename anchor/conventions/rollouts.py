@@ -69,7 +69,7 @@ class Version:
 
 @dataclass(frozen=True)
 class Probation:
-    """What crashes have shown about the last change. See :mod:`anchor.delivery.probation`."""
+    """What crashes have shown about the last change. See :mod:`anchor.agent.delivery.probation`."""
 
     new: dict[str, str] = field(default_factory=dict)  # digests; in a cache, the variables
     old: dict[str, str] = field(default_factory=dict)

@@ -93,7 +93,7 @@ def _has_problem(host: Status) -> bool:
 
 
 def _current_digest(store: Store, prefix: bytes) -> str | None:
-    is_single_key = prefix.endswith(b"\0")  # See :mod:`anchor.delivery.single_key`.
+    is_single_key = prefix.endswith(b"\0")  # See :mod:`anchor.agent.delivery.single_key`.
     if is_single_key or not store.reads.may_read_range(prefix_range(prefix)):
         return None
     values, end = _read_page(store, ListQuery(prefix, with_values=True))

@@ -10,13 +10,11 @@ import pytest
 
 SOURCE = Path(__file__).resolve().parents[2] / "anchor"
 PACKAGES = (
+    "agent",
     "api",
     "cli",
     "client",
-    "delivery",
-    "discovery",
     "formats",
-    "runner",
     "etcd",
     "node",
     "replica",

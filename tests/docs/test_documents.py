@@ -13,7 +13,7 @@ from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.usage import manual
 from anchor.node.monitoring.metrics import SECTIONS
 from anchor.testing import plugin
-from tests.discovery.page import COMMANDS as DISCOVERY_COMMANDS
+from tests.agent.discovery.page import COMMANDS as DISCOVERY_COMMANDS
 from tests.docs import reference
 from tests.docs.pages import PAGES, README, ROOT
 
@@ -95,7 +95,7 @@ def test_the_commands_that_keep_a_file_in_etc_current_are_valid() -> None:
 
 
 def test_the_commands_of_the_page_on_discovery_are_valid() -> None:
-    """``tests/discovery`` runs most of them."""
+    """``tests/agent/discovery`` runs most of them."""
     assert DISCOVERY_COMMANDS
     for line in DISCOVERY_COMMANDS:
         words = shlex.split(line, comments=True)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 import yaml
 
-from tests.discovery.programs import SERVER
+from tests.agent.discovery.programs import SERVER
 from tests.docs.pages import README
 from tests.etcd.servers import program
 from tests.packaging.built_file import pyz

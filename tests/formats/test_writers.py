@@ -15,10 +15,10 @@ import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from anchor.agent.delivery.files import render, write_files
+from anchor.agent.delivery.source import Input
+from anchor.agent.delivery.target import DeliveryError
 from anchor.cli.importer.readers import read_directory, read_source
-from anchor.delivery.files import render, write_files
-from anchor.delivery.source import Input
-from anchor.delivery.target import DeliveryError
 from anchor.formats.json_exports import read_export
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import format_of, typed_hint

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.discovery import page
+from tests.agent.discovery import page
 from tests.packaging.built_file import PYTHON
 from tests.packaging.systemd_machine import Machine, why_unavailable
 from tests.seaweedfs import WRITER

@@ -22,12 +22,12 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from anchor.client import Client
+from tests.agent.discovery.programs import running
 from tests.cli.processes import environment
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, command
 from tests.cluster.shims import compile_shim
-from tests.discovery.programs import running
 from tests.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
 from tests.released.running import require_sources, restart
 from tests.released.versions import RELEASED

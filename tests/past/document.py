@@ -5,7 +5,7 @@ import shlex
 import textwrap
 from typing import NamedTuple
 
-from tests.discovery.page import adapted
+from tests.agent.discovery.page import adapted
 from tests.docs.pages import PAGES, README
 
 _TEXTS = {path.stem.lower(): path.read_text() for path in (README, *PAGES)}

@@ -6,8 +6,8 @@ import re
 import pytest
 import yaml
 
-from tests.discovery.page import file_text
-from tests.discovery.programs import SERVER
+from tests.agent.discovery.page import file_text
+from tests.agent.discovery.programs import SERVER
 from tests.proxies import NGINX, haproxy_program, nginx_program
 from tests.waiting import eventually
 
@@ -112,7 +112,10 @@ def test_discovery(proxies, page, shell):
     shell.log_in_with("cache", "services/cache/", "instance-states/services/cache/")
     with shell.running(f"python3 {SERVER} 10.0.0.9:6379"), page.running("register cache") as output:
         wait_for("registered 10.0.0.9:6379", output)
-    for name in "db", "api":  # tests/discovery/test_recipes.py has servers that pass these checks
+    for name in (
+        "db",
+        "api",
+    ):  # tests/agent/discovery/test_recipes.py has servers that pass these checks
         shell.log_in_with(name, f"services/{name}/", f"instance-states/services/{name}/")
         with page.running(f"register {name}"):
             eventually("it is failing", lambda: [*states().values()] == ["failing"])

@@ -8,14 +8,14 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
+from tests.agent.discovery.page import file_text
+from tests.agent.discovery.programs import SERVER, server_pid
+from tests.agent.discovery.readers import A, records, running_prometheus, scraped
 from tests.conda import require_package
 from tests.console.chromium import running_browser, unpack
 from tests.console.keys.store import press, submit
 from tests.console.tabs import Tabs
 from tests.debian import require_packages
-from tests.discovery.page import file_text
-from tests.discovery.programs import SERVER, server_pid
-from tests.discovery.readers import A, records, running_prometheus, scraped
 from tests.proxies import is_listening
 from tests.waiting import eventually
 

@@ -5,8 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.agent.discovery.programs import running
 from tests.cluster.processes import command
-from tests.discovery.programs import running
 from tests.released.running import run_subcommand, single_node
 from tests.released.versions import ROOT, SINCE_VERSION_0_6
 from tests.waiting import eventually

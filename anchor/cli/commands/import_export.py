@@ -22,6 +22,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.agent.delivery.files import render, write_files
+from anchor.agent.delivery.target import DeliveryError
 from anchor.cli.archive import open_source
 from anchor.cli.commands.configure.options import (
     FORMAT_OPTION,
@@ -68,8 +70,6 @@ from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.conventions.effects import Effect
 from anchor.conventions.points import Point
 from anchor.conventions.text import counted, printable
-from anchor.delivery.files import render, write_files
-from anchor.delivery.target import DeliveryError
 from anchor.formats.json_exports import read_export
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import typed_hint

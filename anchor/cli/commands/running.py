@@ -1,16 +1,16 @@
-"""Connects the subcommands that run a user's command to :mod:`anchor.runner`."""
+"""Connects the subcommands that run a user's command to :mod:`anchor.agent.runner`."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.agent.runner.command import Command
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
 from anchor.cli.terminal.errors import print_error, print_line
 from anchor.cli.terminal.journald import INFO, WARNING
 from anchor.cli.terminal.output import describe_error
 from anchor.client import ClientError
-from anchor.runner.command import Command
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand

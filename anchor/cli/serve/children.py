@@ -2,7 +2,7 @@
 
 Each child leads its own process group, so that the terminal's Ctrl-C reaches only the parent and a
 kill reaches the child's descendants. On Linux, the kernel sends the child SIGTERM when the parent
-dies, even by ``kill -9``. These are our own programs; :mod:`anchor.runner` runs a user's.
+dies, even by ``kill -9``. These are our own programs; :mod:`anchor.agent.runner` runs a user's.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import subprocess
 import threading
 from typing import IO, TYPE_CHECKING
 
-from anchor.runner.reaper import PR_SET_PDEATHSIG, prctl, signal_group
+from anchor.agent.runner.reaper import PR_SET_PDEATHSIG, prctl, signal_group
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -22,6 +22,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from anchor.agent.runner.command import describe_exit
 from anchor.cli.options.options import SETTING_OPTIONS, SUPERVISED_VARIABLE
 from anchor.cli.serve import preflight
 from anchor.cli.serve.children import Child
@@ -32,7 +33,6 @@ from anchor.cli.terminal.streams import OutputError
 from anchor.cli.usage.help import program_name
 from anchor.client import Client, ClientError
 from anchor.client.core.operations.cluster import peers_in
-from anchor.runner.command import describe_exit
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.system import interpreter
 from anchor.system.line_writer import LineWriter

@@ -7,20 +7,20 @@ import os
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.agent.delivery.rollout.survey import Survey, find_rollouts, if_available
+from anchor.agent.delivery.source import with_consistency
 from anchor.client import Refused
 from anchor.client.partial_listing import readable_values
 from anchor.conventions import instances, rollouts
 from anchor.conventions.instance_states import HEALTHY, MAINTENANCE, state_prefix, states_of
-from anchor.delivery.rollout.survey import Survey, find_rollouts, if_available
-from anchor.delivery.source import with_consistency
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from datetime import datetime
 
+    from anchor.agent.delivery.rollout.survey import Cause
     from anchor.client import Client
     from anchor.conventions.instance_states import InstanceState
-    from anchor.delivery.rollout.survey import Cause
 
 CONSISTENCY = "stale"
 """Such reads need no quorum. They go to the leader if there is one."""

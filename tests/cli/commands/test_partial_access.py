@@ -11,10 +11,10 @@ import pytest
 from anchor.client import Client
 from anchor.conventions.rollouts import Status, encode
 from anchor.tui.live import LiveDashboard
+from tests.agent.discovery.programs import running
 from tests.cli.processes import COMMAND, environment, run
 from tests.cli.undo.keys import load
 from tests.cluster.harness.secure import running_secure_cluster
-from tests.discovery.programs import running
 from tests.security.pki import create_pki
 from tests.tui.pty_terminal import shows
 

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from anchor.agent.runner import command
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.parse.node import IMAGE_VARIABLE
-from anchor.runner import command
 from tests.cli.parse.support import node, plan, usage_errors
 from tests.packaging.dockerfile import steps, variables
 

@@ -86,7 +86,7 @@ def test_dashboard_works_as_pid_1(tmp_path: Path) -> None:
 # A stand-in for the program that executes each line of its standard input.
 PROGRAM = """
 import ctypes, signal, subprocess, sys
-from anchor.runner.signals import fork_init
+from anchor.agent.runner.signals import fork_init
 ctypes.CDLL(None).prctl(36, 1)  # PR_SET_CHILD_SUBREAPER: adopt orphans as PID 1 does
 fork_init()
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGUSR1})

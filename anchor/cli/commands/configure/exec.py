@@ -1,7 +1,7 @@
 """The ``exec`` subcommand, which runs a command with keys as its environment variables.
 
 Without ``--restart``, the command replaces this process, and so has its signals, terminal and exit
-code. That is safe as PID 1, where a small init has been forked off (:mod:`anchor.runner.signals`).
+code. That is safe as PID 1, where a small init has been forked off (:mod:`anchor.agent.runner.signals`).
 """
 
 from __future__ import annotations
@@ -12,6 +12,15 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.agent.delivery.fallback import Cache, is_denied, last_valid_keys, require_response
+from anchor.agent.delivery.process_target import ProcessReconciler, ProcessTarget
+from anchor.agent.delivery.source import read_input, warn_of_empty
+from anchor.agent.delivery.target import NOT_RUNNING, DeliveryError
+from anchor.agent.delivery.variables import variables_of
+from anchor.agent.runner import supervisor as supervision
+from anchor.agent.runner.checks import parse_check
+from anchor.agent.runner.command import CommandError, shell_exit_code
+from anchor.agent.runner.signals import drop_signals
 from anchor.cli import deferred_imports
 from anchor.cli.commands.configure.options import (
     DEBOUNCE_OPTION,
@@ -34,24 +43,15 @@ from anchor.client import ClientError
 from anchor.client.core.backoff import retry
 from anchor.client.core.responses import is_transient
 from anchor.conventions.text import printable
-from anchor.delivery.fallback import Cache, is_denied, last_valid_keys, require_response
-from anchor.delivery.process_target import ProcessReconciler, ProcessTarget
-from anchor.delivery.source import read_input, warn_of_empty
-from anchor.delivery.target import NOT_RUNNING, DeliveryError
-from anchor.delivery.variables import variables_of
 from anchor.formats.typed_values import as_text
-from anchor.runner import supervisor as supervision
-from anchor.runner.checks import parse_check
-from anchor.runner.command import CommandError, shell_exit_code
-from anchor.runner.signals import drop_signals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from anchor.agent.delivery.source import Input
+    from anchor.agent.delivery.survivor import Survivor
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
-    from anchor.delivery.source import Input
-    from anchor.delivery.survivor import Survivor
     from anchor.formats.keys import Keys
 
 

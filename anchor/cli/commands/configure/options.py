@@ -7,16 +7,16 @@ import os
 import socket
 from typing import TYPE_CHECKING
 
+from anchor.agent.delivery.rollout.fleet import Fleet
+from anchor.agent.delivery.rollout.host import Rollout
+from anchor.agent.delivery.single_key import SINGLE_KEY_SUFFIX
+from anchor.agent.delivery.source import with_consistency
+from anchor.agent.delivery.survivor import RevisionRecord, Survivor
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.conventions import rollouts
 from anchor.conventions.defaults import MAX_LOCK_HOLDERS
 from anchor.conventions.text import printable
-from anchor.delivery.rollout.fleet import Fleet
-from anchor.delivery.rollout.host import Rollout
-from anchor.delivery.single_key import SINGLE_KEY_SUFFIX
-from anchor.delivery.source import with_consistency
-from anchor.delivery.survivor import RevisionRecord, Survivor
 from anchor.formats.keys import USE_RAW
 from anchor.formats.writers import FORMATS, VARIABLE_FORMATS
 
@@ -112,7 +112,7 @@ def check_rollout(line: CommandLine, kind: object = None) -> Iterator[str]:
 
 
 def prefixes_of(operands: Sequence[str], kind: object) -> list[bytes]:
-    """Return what the operands select in a format. See :mod:`anchor.delivery.single_key`."""
+    """Return what the operands select in a format. See :mod:`anchor.agent.delivery.single_key`."""
     return [os.fsencode(each) + (SINGLE_KEY_SUFFIX if kind == RAW else b"") for each in operands]
 
 

@@ -6,6 +6,13 @@ import os
 import time
 from typing import TYPE_CHECKING
 
+from anchor.agent.delivery.rollout.survey import (
+    Survey,
+    delete_failures,
+    find_rollouts,
+    if_available,
+)
+from anchor.agent.delivery.single_key import single_key_of
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
@@ -22,17 +29,15 @@ from anchor.client.core.responses import is_transient
 from anchor.client.partial_listing import readable_values
 from anchor.conventions.rollouts import BROKEN, CURRENT, USUAL_PREFIX, WAITING, root_of, state_of
 from anchor.conventions.text import counted, printable
-from anchor.delivery.rollout.survey import Survey, delete_failures, find_rollouts, if_available
-from anchor.delivery.single_key import single_key_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from anchor.agent.delivery.rollout.survey import Cause
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
     from anchor.conventions.rollouts import Status
-    from anchor.delivery.rollout.survey import Cause
 
 _POLL_SECONDS = 0.25
 _MAX_NAMED_HOSTS = 5

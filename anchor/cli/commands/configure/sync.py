@@ -9,6 +9,13 @@ import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
+from anchor.agent.delivery.file_target import FileReconciler, FileTarget
+from anchor.agent.delivery.files import Destination, explained, render
+from anchor.agent.delivery.journal import Journal
+from anchor.agent.delivery.source import read_input, warn_of_empty, warn_of_floor
+from anchor.agent.delivery.target import DeliveryError, NoKeysError
+from anchor.agent.runner.command import exit_by_signal, require_shell
+from anchor.agent.runner.supervisor import HOOK, Supervisor
 from anchor.cli.commands.configure.options import (
     DEBOUNCE_OPTION,
     KEEP_CASE_SWITCH,
@@ -32,24 +39,17 @@ from anchor.cli.terminal.errors import fail, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, write
 from anchor.conventions.floor import parse_share
 from anchor.conventions.text import printable
-from anchor.delivery.file_target import FileReconciler, FileTarget
-from anchor.delivery.files import Destination, explained, render
-from anchor.delivery.journal import Journal
-from anchor.delivery.source import read_input, warn_of_empty, warn_of_floor
-from anchor.delivery.target import DeliveryError, NoKeysError
 from anchor.formats.syntax.checker import syntax_of
 from anchor.formats.writers import FORMATS, format_of, typed_hint
-from anchor.runner.command import exit_by_signal, require_shell
-from anchor.runner.supervisor import HOOK, Supervisor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from anchor.agent.delivery.files import Content
+    from anchor.agent.delivery.source import Input
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
-    from anchor.delivery.files import Content
-    from anchor.delivery.source import Input
 
 
 COMMAND_SECONDS = 120.0
@@ -144,7 +144,7 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
     if plan.options.get("format") == RAW:
         return _raw_value
     if "template" in plan.options:
-        from anchor.delivery.templates.template import Template  # noqa: PLC0415 - it loads Jinja2
+        from anchor.agent.delivery.templates.template import Template  # noqa: PLC0415 - it loads Jinja2
 
         allows_empty = "--allow-empty" in plan.switches
         return Template(

@@ -13,6 +13,8 @@ import math
 import os
 from typing import TYPE_CHECKING
 
+from anchor.agent.runner.command import CommandError, describe_exit, exit_by_signal
+from anchor.agent.runner.supervisor import JOB, Stopped, Supervisor
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
@@ -23,8 +25,6 @@ from anchor.cli.terminal.output import ERROR, USAGE
 from anchor.client.clock import clock
 from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER, REPEAT_WARNING_SECONDS
 from anchor.conventions.text import printable
-from anchor.runner.command import CommandError, describe_exit, exit_by_signal
-from anchor.runner.supervisor import JOB, Stopped, Supervisor
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand

@@ -17,6 +17,8 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.agent.runner.command import CommandError, shell_exit_code
+from anchor.agent.runner.supervisor import HOLDER, Stopped, Supervisor
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
@@ -29,12 +31,10 @@ from anchor.client.core.backoff import retry
 from anchor.client.core.lock_protocol import TTL_SECONDS
 from anchor.client.core.responses import is_transient
 from anchor.conventions.text import printable
-from anchor.runner.command import CommandError, shell_exit_code
-from anchor.runner.supervisor import HOLDER, Stopped, Supervisor
 
 if TYPE_CHECKING:
+    from anchor.agent.runner.run import Run
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.runner.run import Run
 
 LIMIT_OPTION = Option(
     "limit", "N", value_types.integer(1, 100_000), OWN,

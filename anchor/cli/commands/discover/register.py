@@ -6,6 +6,16 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING
 
+from anchor.agent.discovery.agent import DRAIN_SECONDS, RegistrationAgent
+from anchor.agent.runner.checks import (
+    FALL,
+    INTERVAL_SECONDS,
+    RISE,
+    TIMEOUT_SECONDS,
+    Health,
+    parse_check,
+)
+from anchor.agent.runner.command import CommandError, shell_exit_code
 from anchor.cli.commands.dispatch import connect
 from anchor.cli.commands.running import GRACE_OPTION, StderrReporter, server_of
 from anchor.cli.options import value_types
@@ -17,9 +27,6 @@ from anchor.client.core.credentials import VARIABLES
 from anchor.client.core.token_file import TokenFile
 from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.conventions import instances
-from anchor.discovery.agent import DRAIN_SECONDS, RegistrationAgent
-from anchor.runner.checks import FALL, INTERVAL_SECONDS, RISE, TIMEOUT_SECONDS, Health, parse_check
-from anchor.runner.command import CommandError, shell_exit_code
 from anchor.system.line_writer import unblock_stderr
 
 if TYPE_CHECKING:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from functools import cache
 from typing import TYPE_CHECKING
 
+from anchor.agent.discovery.maintenance import InstanceControl, StateError
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.remote.history import note_restriction
@@ -28,7 +29,6 @@ from anchor.conventions.instance_states import (
 )
 from anchor.conventions.text import printable
 from anchor.conventions.units import format_short_duration
-from anchor.discovery.maintenance import InstanceControl, StateError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

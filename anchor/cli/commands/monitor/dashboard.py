@@ -16,6 +16,7 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Self
 
+from anchor.agent.runner.command import describe_exit
 from anchor.cli.commands.read_write.edit import edit_for_dashboard
 from anchor.cli.options.loader import unknown_variables
 from anchor.cli.options.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_CONFIG_OPTION
@@ -31,7 +32,6 @@ from anchor.cli.terminal.output import OK
 from anchor.cli.usage.help import WIDTH, format_options
 from anchor.client import Client, ClientError
 from anchor.conventions.text import printable
-from anchor.runner.command import describe_exit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -17,6 +17,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.agent.runner.command import SHELL, require_shell
 from anchor.cli.commands.read_write.keys import check_key
 from anchor.cli.options.options import MESSAGE_OPTION
 from anchor.cli.parse.subcommands import Subcommand
@@ -35,7 +36,6 @@ from anchor.client import ClientError
 from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
 from anchor.conventions.effects import Effect
 from anchor.formats.syntax.checker import review_edit
-from anchor.runner.command import SHELL, require_shell
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:

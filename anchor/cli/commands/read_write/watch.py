@@ -18,6 +18,8 @@ import sys
 import threading
 from typing import TYPE_CHECKING, Any
 
+from anchor.agent.runner.command import CommandError, describe_exit, exit_by_signal
+from anchor.agent.runner.supervisor import JOB, Stopped, Supervisor
 from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.commands.read_write.keys import check_read, suggest_prefix
 from anchor.cli.commands.running import StderrReporter, command_of
@@ -28,8 +30,6 @@ from anchor.cli.terminal.errors import fail, print_error
 from anchor.cli.terminal.output import ERROR, OK, write
 from anchor.client import Change, Client, ClientError, Compacted, Watch
 from anchor.conventions.text import printable
-from anchor.runner.command import CommandError, describe_exit, exit_by_signal
-from anchor.runner.supervisor import JOB, Stopped, Supervisor
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -1,0 +1,192 @@
+"""What ``exec`` starts its command with, if it cannot have the newest keys."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import threading
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from anchor.agent.delivery import probation
+from anchor.agent.delivery.files import explained
+from anchor.agent.delivery.source import Input, read_input
+from anchor.agent.delivery.target import DeliveryError
+from anchor.client import ClientError, Unreachable
+from anchor.client.config.fallback import (
+    RESPONSE_SECONDS,
+    CacheError,
+    CacheFile,
+    is_denied,
+    revision_in,
+    search_history,
+)
+from anchor.client.sync_io import run_sync
+from anchor.conventions.rollouts import BLAMED, Probation, decode, encode
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from pathlib import Path
+
+    from anchor.client import Client
+
+__all__ = ["Cache", "is_denied", "last_valid_keys", "require_response"]
+
+
+def last_valid_keys(
+    client: Client, newest: Input, render: Callable[[Input], object], cache: Cache | None
+) -> tuple[Input, str] | None:
+    """Return earlier keys that can be rendered, and a message about them. Raises ClientError."""
+    prefixes = list(newest.prefixes)
+
+    async def read_valid(revision: int) -> Input | None:
+        keys = read_input(client, prefixes, revision)
+        try:
+            render(keys)
+        except DeliveryError:
+            return None
+        # The other prefixes alone would give wrong values.
+        return None if keys.empty_prefixes - newest.empty_prefixes else keys
+
+    operations = client._operations  # noqa: SLF001 - not for applications
+    oldest = cache.oldest_fallback if cache else None
+    found = run_sync(search_history(operations, prefixes, newest.revision, oldest, read_valid))
+    return found and (found[0], f"starting the command with {found[1]}")
+
+
+def require_response(client: Client, prefix: bytes) -> None:
+    """Raise Unreachable if a read takes long, whatever the client's own time limits are."""
+
+    def read() -> None:
+        with contextlib.suppress(ClientError):  # The caller's own read reports it.
+            client.keys(prefix, limit=1)
+
+    thread = threading.Thread(target=read, daemon=True, name="probe")
+    thread.start()
+    thread.join(RESPONSE_SECONDS)
+    if thread.is_alive():
+        raise Unreachable(f"the cluster has not responded within {RESPONSE_SECONDS:g} s")
+
+
+class Cache:
+    """A private file with the last good variables. Any fault of that file is only a warning."""
+
+    def __init__(  # noqa: PLR0913 - the switches that shape the variables
+        self,
+        path: Path,
+        prefixes: Sequence[bytes],
+        render: Callable[[Input], dict[str, bytes]],
+        warn: Callable[[str], object],
+        *,
+        keep_case: bool = False,
+        typed: bool = False,
+    ) -> None:
+        self.path, self._render, self._warn = path, render, warn
+        self._switches = {"keep_case": keep_case, "typed": typed}
+        self._file = CacheFile(path, prefixes, "variables")
+        self.variables: Mapping[str, bytes] | None = None
+        """The last good ones, if the command may have them."""
+        self.probation = Probation()
+        self._is_behind = False  # The last write has failed.
+        self.revision = 0
+        """That of the variables, or 0 if it is unknown, as in a file of 0.7.0."""
+        self.oldest_fallback: float | None = None
+        """See ``cached_revision`` of ``search_history``."""
+        try:
+            self.variables = render(self._read())
+            self.oldest_fallback = self.revision
+        except FileNotFoundError:
+            pass
+        except DeliveryError as error:
+            self.oldest_fallback = math.inf
+            warn(f"the cache {path} is ignored, and so are older keys: {error}")
+        except (OSError, CacheError) as error:
+            reason = error.strerror if isinstance(error, OSError) else error
+            warn(f"the cache {path} is ignored: {reason}")
+        if self.probation.end == probation.NEVER:
+            # A cache has no ``--retry``, so the next process makes one.
+            self._write(replace(self.probation, end=0))
+
+    def start_message(self) -> str:
+        """Return the message for a start with these variables."""
+        return f"starting the command with {self._file.describe(self.revision)}"
+
+    def save(self, variables: Mapping[str, bytes], revision: int = 0) -> None:
+        """Replace the file atomically, unless it has these variables."""
+        if variables != self.variables:
+            if _as_text(variables) != self.probation.new:
+                self.probation = Probation()
+            self.variables, self.revision = variables, revision
+            self._write(self.probation)
+
+    def refresh(self) -> None:
+        """Repeat a failed write, and erase the earlier variables once the probation is over."""
+        if self.probation.new and not probation.is_open(self.probation, int(time.time())):
+            self.probation = Probation()
+            self._write(self.probation)
+        elif self._is_behind:
+            self._write(self.probation)
+
+    def withholds(self, variables: Mapping[str, bytes]) -> bool:
+        """Return whether these variables are blamed for crashes, and no retry is due."""
+        state = self.probation
+        is_waiting = state.stage == BLAMED and time.time() < state.end
+        return is_waiting and self.variables is not None and _as_text(variables) == state.new
+
+    def note_start(self, variables: Mapping[str, bytes]) -> None:
+        """Begin or continue the probation of these variables. ``save`` is a separate step."""
+        if self.variables is None or variables == self.variables:
+            return
+        change = Probation(_as_text(variables), _as_text(self.variables), self.revision)
+        state = probation.after_change(self.probation, now := int(time.time()), change)
+        if state.stage == BLAMED:
+            state = probation.after_retry(replace(state, end=now), now)
+        self.probation = state
+
+    def record_crash(self, error: str, uptime: int | None, *, is_new: bool) -> Probation | None:
+        """Return the probation if this crash has changed it. Blamed variables leave the cache."""
+        before, now = self.probation, int(time.time())
+        self.probation = state = probation.after_crash(before, error, uptime, now, is_new=is_new)
+        if state == before or self.variables is None:
+            return None
+        if BLAMED in {before.stage, state.stage}:
+            texts, self.revision = (state.old, state.old_revision) if is_new else (state.new, 0)
+            values = {name.encode(): os.fsencode(text) for name, text in texts.items()}
+            with contextlib.suppress(DeliveryError):
+                self.variables = self._render(Input(0, {b"": values}))
+        self._write(state)
+        return state
+
+    def _write(self, state: Probation) -> None:
+        if self.variables is None:
+            return
+        values = {name.encode(): value for name, value in self.variables.items()}
+        self.oldest_fallback = self.revision
+        try:
+            with explained(self.path):
+                self._file.write(
+                    values, revision=self.revision, probation=encode(state), **self._switches
+                )
+            self._is_behind = False
+        except (CacheError, DeliveryError) as error:
+            if not self._is_behind:
+                self._warn(f"the cache is not up to date: {error}")
+            self._is_behind = True
+
+    def _read(self) -> Input:
+        """Return the variables as keys, so that they are validated as keys are."""
+        values, fields = self._file.read()
+        for name, is_set in self._switches.items():
+            if fields.get(name, False) != is_set:
+                flag = f"--{name.replace('_', '-')}"
+                raise DeliveryError(f"{flag} was added or removed since it was written")
+        with contextlib.suppress(CacheError):
+            self.revision = revision_in(fields)
+        self.probation = decode(Probation, str(fields.get("probation"))) or Probation()
+        return Input(0, {b"": values})
+
+
+def _as_text(variables: Mapping[str, bytes]) -> dict[str, str]:
+    return {name: os.fsdecode(value) for name, value in variables.items()}

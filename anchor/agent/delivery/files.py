@@ -1,0 +1,262 @@
+"""Replaces a file, or files in a directory, so that no reader sees a part of one.
+
+All new files are first written and synced under hidden names, and only then renamed. A full disk
+therefore changes nothing. A file keeps its mode, owner and extended attributes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import re
+import shutil
+import stat
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+
+from anchor.agent.delivery.target import DeliveryError
+from anchor.conventions.text import printable
+from anchor.formats.keys import Keys, RenderError
+from anchor.formats.writers import content_of
+from anchor.system import fsync
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+Content: TypeAlias = bytes | dict[str, bytes]
+"""That of a file, or those of a directory's files by their relative paths."""
+
+PRIVATE = 0o600
+OWN_PREFIX = ".anchor-"
+"""Begins the names of our own files, which a pattern such as ``*.conf`` does not match."""
+
+_ADVICE = {
+    errno.EBUSY: "a file that is a mount point cannot be replaced, so mount its directory instead",
+    errno.ENOSPC: "free some space on that disk",
+    errno.EDQUOT: "free some space on that disk",
+    errno.EROFS: "choose a writable directory, or list it in ReadWritePaths= under systemd",
+    errno.EACCES: "this user must be able to read it, and to create files in its directory",
+    errno.ENOENT: "create its directory first",
+}
+
+
+class File(NamedTuple):
+    """A file's content, and the attributes that it gets unless it replaces another file."""
+
+    data: bytes
+    mode: int
+    user: int = -1
+    group: int = -1
+
+
+def render(kind: str, keys: Keys, *, typed: bool = False, keep_case: bool = False) -> Content:
+    """Return the keys in one of the writers' formats. Raises DeliveryError."""
+    try:
+        return content_of(kind, keys, typed=typed, keep_case=keep_case)
+    except RenderError as error:
+        raise DeliveryError(str(error)) from None
+
+
+def write_destination(path: Path, content: Content, mode: int | None = None) -> None:
+    """Write a file or a directory, whose other files stay. Raises DeliveryError.
+
+    ``mode`` is that of new files, which are otherwise private.
+    """
+    with explained(path):
+        destination = Destination(path, mode, is_directory=isinstance(content, dict))
+        destination.write(destination.files_of(content))
+
+
+def write_files(directory: Path, files: dict[str, bytes]) -> None:
+    """Add or replace files in a directory, and keep its other files. Raises DeliveryError.
+
+    Nothing is written if something else is in the way of a file.
+    """
+    for path in (directory / name for name in files):
+        is_taken = path.exists() and not path.is_file()
+        if is_taken or any(each.exists() and not each.is_dir() for each in path.parents):
+            raise DeliveryError(
+                f"cannot write {printable(str(path), 300)}: it is not a regular file, or a file is "
+                "in the place of its directory; remove that, or name another directory"
+            )
+    write_destination(directory, files)
+
+
+@contextlib.contextmanager
+def explained(path: Path) -> Iterator[None]:
+    """Turn an OSError into a DeliveryError that says what to do."""
+    try:
+        yield
+    except OSError as error:
+        advice = f"; {_ADVICE[error.errno]}" if error.errno in _ADVICE else ""
+        raise DeliveryError(f"cannot write {path}: {error.strerror or error}{advice}") from None
+
+
+class Destination:
+    """A directory of files by relative name, or one file with the name "".
+
+    The methods raise OSError and DeliveryError.
+    """
+
+    def __init__(self, path: Path, mode: int | None, *, is_directory: bool) -> None:
+        self.path = path
+        self.is_directory = is_directory
+        self._mode = PRIVATE if mode is None else mode
+
+    @property
+    def real_path(self) -> Path:
+        """Where the path leads now, if it is a symbolic link."""
+        return Path(os.path.realpath(self.path))
+
+    def check_type(self) -> None:
+        """Raise DeliveryError if something of another type has the path."""
+        if self.is_directory and self.path.exists() and not self.path.is_dir():
+            raise DeliveryError(f"{self.path} is not a directory, which --format dir needs")
+        if not self.is_directory and self.path.exists() and not self.path.is_file():
+            raise DeliveryError(f"{self.path} is not a regular file; name one, or use --format dir")
+
+    def files_of(self, content: Content) -> dict[str, File]:
+        """Return the files that hold the content."""
+        named = content if isinstance(content, dict) else {"": content}
+        return {name: File(data, self._mode) for name, data in named.items()}
+
+    def read(self, name: str) -> File | None:
+        """Return a file, or None if no regular file has that name."""
+        path = self._path_of(name)
+        if (status := _status_of(path)) is None:
+            return None
+        return File(path.read_bytes(), stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
+
+    def differences(self, files: Mapping[str, File | None]) -> dict[str, File | None]:
+        """Return the present state of those files whose content is not as given."""
+        self.check_type()
+        present = ((name, self.read(name)) for name in files)
+        return {name: old for name, old in present if _data(old) != _data(files[name])}
+
+    def write(self, files: Mapping[str, File | None]) -> None:
+        """Durably replace the files that differ, and delete those that are None."""
+        self.replace({name: files[name] for name in self.differences(files)})
+
+    def replace(self, files: Mapping[str, File | None]) -> None:
+        """Like ``write``, but also for files that have this content already."""
+        changed = {self._path_of(name): file for name, file in files.items()}
+        root = self.real_path if self.is_directory else self.real_path.parent
+        if self.is_directory and not root.exists():
+            self._make_directory(root)
+            fsync.sync_directory(root.parent)
+        staged: dict[Path, Path] = {}
+        try:
+            for path, file in changed.items():
+                if file is not None:
+                    staged[path] = root / self._temporary_name(len(staged))
+                    _create(staged[path], file, path)
+            for path in changed.keys() - staged.keys():  # first, as ``a/b`` may replace ``a``
+                _delete(root, path)
+            for path, temporary in staged.items():
+                with explained(path):
+                    for parent in reversed(_parents_below(root, path)):
+                        self._make_directory(parent)
+                    temporary.replace(path)
+        except BaseException:
+            for temporary in staged.values():
+                _remove(temporary)
+            raise
+        directories = {each for path in changed for each in (root, *_parents_below(root, path))}
+        for directory in filter(Path.is_dir, directories):
+            fsync.sync_directory(directory)
+
+    @contextlib.contextmanager
+    def candidate(self, content: Content, directory: Path) -> Iterator[Path]:
+        """Yield a hidden copy of the content, whose name ends as the destination's does."""
+        path = directory / self._temporary_name(0)
+        try:
+            if isinstance(content, bytes):
+                _create(path, File(content, self._mode), self.real_path)
+            else:
+                path.mkdir(0o700)  # The destination may rely on its directory to be private.
+                write_destination(path, content, self._mode)
+            yield path
+        finally:
+            _remove(path)
+
+    def remove_temporary_files(self, directory: Path) -> None:
+        """Remove what a killed writer of this destination has left in a directory."""
+        pattern = re.compile(rf"{re.escape(OWN_PREFIX)}\d+-\d+\.{re.escape(self.path.name)}")
+        for path in directory.glob(f"{OWN_PREFIX}*"):
+            if pattern.fullmatch(path.name):
+                _remove(path)
+
+    def _temporary_name(self, number: int) -> str:
+        return f"{OWN_PREFIX}{os.getpid()}-{number}.{self.path.name}"
+
+    def _path_of(self, name: str) -> Path:
+        path = self.real_path / name
+        if name.startswith(OWN_PREFIX):
+            raise DeliveryError(f"cannot write {path}: names with {OWN_PREFIX} are reserved")
+        if name.startswith("/") or Path(os.path.realpath(path)) != path:
+            reason = "it could lead out of the directory; remove the symbolic link in its path"
+            raise DeliveryError(f"cannot write {path}: {reason}")
+        return path
+
+    def _make_directory(self, path: Path) -> None:
+        """Create a directory that those can enter who may read the new files."""
+        if not path.is_dir():
+            path.mkdir(0o700)
+            readers = self._mode & 0o044
+            path.chmod(path.stat().st_mode & stat.S_ISGID | 0o700 | readers | readers >> 2)
+
+
+def _data(file: File | None) -> bytes | None:
+    return None if file is None else file.data
+
+
+def _parents_below(root: Path, path: Path) -> list[Path]:
+    return [root / parent for parent in path.relative_to(root).parents[:-1]]
+
+
+def _status_of(path: Path) -> os.stat_result | None:
+    try:
+        status = path.stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    return status if stat.S_ISREG(status.st_mode) else None
+
+
+def _create(path: Path, file: File, replaced: Path) -> None:
+    """Write a durable new file, with the attributes of the one that it will replace."""
+    if (old := _status_of(replaced)) is not None:
+        file = File(file.data, stat.S_IMODE(old.st_mode), old.st_uid, old.st_gid)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE)
+    with os.fdopen(descriptor, "wb") as output:
+        output.write(file.data)
+        output.flush()
+        try:
+            os.fchown(descriptor, file.user, file.group)
+        except PermissionError:
+            reason = f"cannot keep the owner {file.user}:{file.group} of {replaced}"
+            raise DeliveryError(f"{reason}; run as that user and group, or as root") from None
+        if sys.platform == "linux" and old is not None:  # ACLs and SELinux labels
+            with contextlib.suppress(OSError):
+                for name in os.listxattr(replaced):
+                    with contextlib.suppress(OSError):
+                        os.setxattr(descriptor, name, os.getxattr(replaced, name))
+        os.fchmod(descriptor, file.mode)
+        fsync.sync(descriptor)
+
+
+def _delete(root: Path, path: Path) -> None:
+    """Delete a file, and the directories below ``root`` that become empty."""
+    path.unlink()
+    with contextlib.suppress(OSError):  # it is not empty
+        for parent in _parents_below(root, path):
+            parent.rmdir()
+
+
+def _remove(path: Path) -> None:
+    with contextlib.suppress(OSError):
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()

@@ -1,0 +1,325 @@
+"""The target of ``exec --restart``: a command that is restarted when its variables change.
+
+``exec`` exits with its command, and a service manager starts it again. It first reports a crash
+to the cache and the rollout (:mod:`anchor.agent.delivery.probation`). It outlives a command that fails
+at the start only while it has other variables to try: the newest, or those of the cache.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import signal
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING
+
+from anchor.agent.delivery.fallback import is_denied, last_valid_keys, require_response
+from anchor.agent.delivery.probation import NEVER, describe
+from anchor.agent.delivery.reconciler import Reconciler
+from anchor.agent.delivery.target import NOT_RUNNING, CheckError, DeliveryError, StoppedError
+from anchor.agent.runner import checks
+from anchor.agent.runner.command import CommandError, describe_exit
+from anchor.agent.runner.supervisor import Stopped
+from anchor.client import ClientError
+from anchor.client.clock import clock
+from anchor.conventions.text import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from anchor.agent.delivery.fallback import Cache
+    from anchor.agent.delivery.source import Input
+    from anchor.agent.runner.command import Command
+    from anchor.agent.runner.run import Run
+    from anchor.agent.runner.supervisor import Reporter, Supervisor
+    from anchor.conventions.rollouts import Probation
+
+STARTUP_SECONDS = 20.0  # after the trial, for a slow server to pass its check
+CHECK_INTERVAL_SECONDS, CHECK_TIMEOUT_SECONDS = 0.5, 5.0
+CRASH_SECONDS = 1.0  # Without a trial, variables are cached unless the command fails this soon.
+
+_CLEAN_EXIT_CODES = {0, -signal.SIGTERM, 128 + signal.SIGTERM}
+
+
+class CrashError(DeliveryError):
+    """The command has crashed with these variables, so it runs with those of the cache."""
+
+
+@dataclass
+class ProcessTarget:
+    """The one running copy of the command, whose exit finishes the supervisor. See ``Target``."""
+
+    command: Command
+    render: Callable[[Input], dict[str, bytes]]
+    supervisor: Supervisor
+    reporter: Reporter
+    trial_seconds: float = 0.0
+    """In a rollout, an exit this soon after a restart only fails the change."""
+    check: str = ""
+    """A URL or a shell command that must succeed at the end of the trial."""
+    cache: Cache | None = None
+    _confirmed: Command | None = field(default=None, init=False)
+    _started: Command | None = field(default=None, init=False)  # that of the latest run
+    _serving: Run | None = field(default=None, init=False)  # None until a run has passed its trial
+    crash: str = field(default="", init=False)
+    """How the latest run has failed after its trial, if it has."""
+    _started_at: float = field(default=0.0, init=False)
+    _newest: Command | None = field(default=None, init=False)
+    _failed: list[Command | None] = field(default_factory=list, init=False)  # without content
+
+    @property
+    def has_content(self) -> bool:
+        """Whether the command has been started successfully."""
+        return self._confirmed is not None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the command runs, with any variables."""
+        return self.supervisor.run is not None and not self.supervisor.run.has_exited
+
+    @property
+    def cached(self) -> Command | None:
+        """The command with the variables of the cache."""
+        variables = self.cache.variables if self.cache else None
+        return None if variables is None else self.command.with_variables(variables)
+
+    def start_cached(self, reason: Exception) -> bool:
+        """Start the command from the cache, without its check. Return False if that is no help.
+
+        Raises DeliveryError if it fails while a rollout withholds the newest keys.
+        """
+        command = self.cached
+        if self.cache is None or command is None or self.has_content:
+            return False
+        is_started = self.is_running and command == self._started
+        has_trial = self.trial_seconds and isinstance(reason, DeliveryError)
+        has_failed = has_trial and command in self._failed
+        if is_started or has_failed or self.supervisor.is_finished():
+            return False
+        self.reporter.error(reason, self.cache.start_message())
+        run = self._restart(command, "with those variables")
+        if has_trial:
+            self._expect_running(run, self.trial_seconds)
+        self._serve(run)
+        return True
+
+    def note_newest(self, keys: Input) -> None:
+        """Remember the newest keys, which a rollout may withhold."""
+        self._newest = None
+        with contextlib.suppress(DeliveryError):
+            self._newest = self.command.with_variables(self.render(keys))
+
+    def record_crash(self) -> Probation | None:
+        """Report the ``crash`` to the cache, and return its probation if that has changed."""
+        return self._count_crash(int(clock() - self._started_at))
+
+    def _count_crash(self, uptime: int | None) -> Probation | None:
+        if self.cache is None:
+            return None
+        new = {name: os.fsencode(text) for name, text in self.cache.probation.new.items()}
+        is_new = self.command.with_variables(new) == self._started
+        return self.cache.record_crash(self.crash, uptime, is_new=is_new)
+
+    def digest_for(self, keys: Input) -> str:
+        """Return a digest of the variables. Raises DeliveryError."""
+        return hashlib.sha256(repr(sorted(self.render(keys).items())).encode()).hexdigest()
+
+    def change_for(self, keys: Input) -> Callable[[], None] | None:
+        """Return the restart, if these keys give other variables. Raises DeliveryError."""
+        variables = self.render(keys)
+        if self.cache and not self.trial_seconds and self.cache.withholds(variables):
+            until = "a restart" if self.cache.probation.end == NEVER else "an automatic retry"
+            raise CrashError(
+                "the command has crashed repeatedly with the newest keys, "
+                f"which are skipped until the next change or {until}"
+            )
+        if self.command.with_variables(variables) == self._confirmed and self._serving is not None:
+            return None
+        return partial(self._apply, variables, keys.revision)
+
+    def revert(self) -> None:
+        """After a failed restart, give the previous variables a trial. Raises DeliveryError."""
+        if self._confirmed is None:
+            return
+        with contextlib.suppress(StoppedError):
+            self._require_program(self._confirmed)
+            if self._serving is None:
+                self._serve(self._try(self._confirmed, "with the previous variables"))
+
+    def _apply(self, variables: Mapping[str, bytes], revision: int) -> None:
+        command = self.command.with_variables(variables)
+        if self.has_content:
+            self._require_program(command)
+        run = self._try(command, f"for revision {revision}")
+        self._serve(run)
+        if self.cache:
+            self.cache.note_start(variables)
+            run.wait(0.0 if self.trial_seconds else CRASH_SECONDS)
+            has_crashed = run.has_exited and run.exit_code and not run.is_stopping
+            if not has_crashed:
+                self.cache.save(variables, revision)
+
+    def _require_program(self, command: Command) -> None:
+        try:
+            command.require_program()
+        except CommandError as error:
+            raise CheckError(str(error)) from None
+
+    def _try(self, command: Command, purpose: str) -> Run:
+        """Give the command a trial. If it runs already, only its check has yet to pass."""
+        run = self.supervisor.run
+        if run is None or run.has_exited or command != self._started:
+            run = self._restart(command, purpose)
+            if self.trial_seconds:
+                self._expect_running(run, self.trial_seconds)
+        if self.check:
+            self._await_health(run, command)
+        return run
+
+    def _expect_running(self, run: Run, seconds: float) -> None:
+        """Wait, and raise DeliveryError if the command exits or is being stopped."""
+        run.wait(seconds)
+        if self.supervisor.is_finished() or (run.has_exited and self.supervisor.was_stopped(run)):
+            raise StoppedError
+        if run.has_exited:
+            if not self.has_content:
+                self._count_crash(None)
+                self._failed = [
+                    each
+                    for each in (self.cached, self._newest)
+                    if each in (None, self._started, *self._failed)
+                ]
+                if self.cached in self._failed and self._newest in self._failed:
+                    self.supervisor.finish()  # There is nothing else to try.
+            when = f"within {self.trial_seconds:g} s of its start"
+            when = "before it passed the check" if self.check else when
+            raise DeliveryError(f"the command {describe_exit(run.exit_code)} {when}")
+
+    def _await_health(self, run: Run, command: Command) -> None:
+        check, deadline = checks.check_of(self.check, command), clock() + STARTUP_SECONDS
+        while True:
+            try:
+                check(CHECK_TIMEOUT_SECONDS)
+                break
+            except checks.CheckError as error:
+                self._expect_running(run, CHECK_INTERVAL_SECONDS)
+                if clock() >= deadline:
+                    if error.output:
+                        self.reporter.warning(f"the check printed: {printable(error.output, 300)}")
+                    raise DeliveryError(f"the command is not healthy: {error}") from None
+        self._expect_running(run, 0.0)
+
+    def _restart(self, command: Command, purpose: str) -> Run:
+        """Replace the run. Raises DeliveryError."""
+        if self.supervisor.is_finished():
+            raise StoppedError
+        self._serving, self._started = None, command
+        if (old := self.supervisor.run) is not None:
+            self.reporter.info(f"restarting the command {purpose}")
+            old.was_interrupted = False
+            if not old.is_stopping:
+                old.stop()
+            old.wait()
+        self._started_at = clock()
+        try:
+            return self.supervisor.start(command, self._on_exit)
+        except Stopped:
+            raise StoppedError from None
+        except CommandError as error:
+            if self.has_content and self.trial_seconds:
+                raise DeliveryError(str(error)) from None
+            self.supervisor.finish(error)
+            raise StoppedError from None
+
+    def _serve(self, run: Run) -> None:
+        self._confirmed, self._serving = self._started, run
+        if run.has_exited:
+            self._on_exit(run)
+
+    def _on_exit(self, run: Run) -> None:
+        if run is self._serving and self._has_crashed(run):
+            self.crash = f"the command {describe_exit(run.exit_code)} soon after a change"
+        if run is self._serving or run.was_interrupted:
+            self.supervisor.finish()
+
+    def _has_crashed(self, run: Run) -> bool:
+        if run.exit_code in _CLEAN_EXIT_CODES or run.was_interrupted:
+            return False
+        if not (self.cache or self.trial_seconds) or self.supervisor.was_stopped(run):
+            return False
+        return run is self._serving  # A restart may have begun during that wait.
+
+
+class ProcessReconciler(Reconciler):
+    """Starts the command with the last good variables while it cannot have the newest."""
+
+    _target: ProcessTarget
+    _is_denied = False  # An outage that follows does not lift a denial.
+    _searched: dict[str, str] | None = None  # the digests of the keys whose history was searched
+
+    def step(self) -> None:
+        if self._target.cache:
+            with self._applying:
+                self._target.cache.refresh()
+        try:
+            if self._target.cached and not self._target.has_content:
+                require_response(self._client, self._source.prefixes[0])
+            super().step()
+        except (ClientError, DeliveryError) as error:
+            was_denied = self._is_denied and isinstance(error, ClientError)
+            self._is_denied = was_denied or is_denied(error)
+            with self._applying:
+                if not self._is_denied:
+                    self._start_cached(error)
+            raise
+
+    def handle_crash(self) -> None:
+        """If the command has crashed, report that to the cache and the rollout, before exiting."""
+        with self._applying:
+            if not (crash := self._target.crash):
+                return
+            state = self._target.record_crash()
+            try:
+                if self._rollout is not None:
+                    self._rollout.cancel()
+                    state = self._rollout.record_crash(crash)
+                if state:
+                    self._reporter.error(crash, describe(state))
+            except ClientError as error:
+                self._reporter.error(error, "the crash could not be reported to the rollout")
+
+    def _start_cached(self, reason: Exception) -> None:
+        try:
+            if self._target.start_cached(reason):
+                self._reported = str(reason)
+        except DeliveryError:
+            if self._rollout is not None:
+                self._rollout.note_last_good_failed()
+            raise
+
+    def _read(self) -> Input:
+        keys = super()._read()
+        self._target.note_newest(keys)
+        return keys
+
+    def _deliver(self, keys: Input) -> None:
+        self._target.note_newest(keys)  # Those of a survivor do not come from ``_read``.
+        try:
+            super()._deliver(keys)
+        except (StoppedError, CrashError):
+            raise
+        except DeliveryError as error:
+            if not self._target.has_content and keys.digests != self._searched:
+                target = self._target
+                if found := last_valid_keys(self._client, keys, target.render, target.cache):
+                    valid, message = found
+                    self._reporter.error(error, message)
+                    self._reported = str(error)
+                    super()._deliver(valid)
+                self._searched = keys.digests
+            raise
+
+    def _consequence(self) -> str:
+        return "" if self._target.is_running else NOT_RUNNING

@@ -1,0 +1,109 @@
+"""Atomic files and directories, and the journal of their changes."""
+
+import os
+import stat
+import threading
+
+import pytest
+
+from anchor.agent.delivery.files import Destination, write_destination
+from anchor.agent.delivery.journal import Journal
+from anchor.agent.delivery.target import DeliveryError
+from anchor.system import fsync
+
+
+def mode_of(path):
+    return stat.S_IMODE(path.stat().st_mode)
+
+
+def tree(root):
+    return {str(p.relative_to(root)): p.read_bytes() for p in root.rglob("*") if p.is_file()}
+
+
+def journal_of(path):
+    return Journal(Destination(path, None, is_directory=True))
+
+
+def deliver(path, content):
+    journal = journal_of(path)
+    with journal.opened():
+        journal.install(content, is_final=True)
+        journal.confirm(content)
+
+
+@pytest.mark.parametrize(("mode", "modes"), [(None, (0o600, 0o700)), (0o664, (0o664, 0o755))])
+def test_new_files_are_private_unless_a_mode_is_given(tmp_path, mode, modes):
+    write_destination(tmp_path / "d", {"a/b": b""}, mode)
+    assert (mode_of(tmp_path / "d/a/b"), mode_of(tmp_path / "d/a")) == modes
+    assert mode_of(tmp_path / "d") == modes[1]
+
+
+def test_a_file_keeps_its_mode_owner_and_symbolic_link(tmp_path):
+    real, link = tmp_path / "real", tmp_path / "link"
+    link.symlink_to("real")
+    write_destination(link, b"old", 0o640)
+    owner = (1234, 5678) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+    os.chown(real, *owner)
+    write_destination(link, b"new", 0o666)
+    assert link.is_symlink()
+    assert tree(tmp_path) == {"real": b"new", "link": b"new"}
+    assert (mode_of(real), real.stat().st_uid, real.stat().st_gid) == (0o640, *owner)
+
+
+def test_a_reader_never_sees_a_part_of_a_file(tmp_path):
+    path, contents = tmp_path / "f", [b"a" * 300_000, b"b" * 500_000]
+    write_destination(path, contents[1])
+    writer = threading.Thread(target=lambda: [write_destination(path, c) for c in contents * 5])
+    writer.start()
+    seen = {path.read_bytes()}
+    while writer.is_alive():
+        seen.add(path.read_bytes())
+    assert seen <= set(contents)
+
+
+def test_all_files_are_durable_before_the_first_is_renamed(tmp_path, monkeypatch):
+    write_destination(tmp_path, {"a": b"1", "b": b"1"})
+    seen = []
+    monkeypatch.setattr(fsync, "sync", lambda _: seen.append((tmp_path / "a").read_bytes()))
+    write_destination(tmp_path, {"a": b"2", "b": b"2"})
+    assert seen == [b"1", b"1", b"2"]  # both files, and then the directory
+
+
+def test_a_directory_loses_only_the_files_of_deleted_keys(tmp_path):
+    root = tmp_path / "d"
+    deliver(root, {"a": b"1", "x/y/z": b"1", "shared/key": b"1", "same": b"1"})
+    (root / "shared/other").write_bytes(b"theirs")
+    inode = (root / "same").stat().st_ino
+    deliver(root, {"a/b": b"2", "x": b"2", "same": b"1"})
+    assert tree(root) == {"a/b": b"2", "x": b"2", "same": b"1", "shared/other": b"theirs"}
+    assert (root / "same").stat().st_ino == inode
+
+
+def test_the_next_start_takes_back_an_unfinished_installation(tmp_path):
+    root, before = tmp_path / "d", {"a": b"1", "gone": b"\xff"}
+    deliver(root, before)
+    (root / "gone").chmod(0o644)
+    (root / "theirs").write_bytes(b"theirs")
+    with (journal := journal_of(root)).opened():
+        journal.install({"a": b"2", "new": b"2", "theirs": b"2"}, is_final=True)
+    (root / ".anchor-1-0.d").write_bytes(b"a part")
+    with journal_of(root).opened():
+        assert tree(root) == before | {"theirs": b"theirs"}
+    assert mode_of(root / "gone") == 0o644
+    deliver(root, {})
+    assert tree(tmp_path) == {"d/theirs": b"theirs"}
+
+
+@pytest.mark.parametrize("name", ["link/x", "../x", ".anchor-d.state"])
+def test_no_name_leaves_the_directory_or_replaces_the_journal(tmp_path, name):
+    (tmp_path / "d").mkdir()
+    (tmp_path / "d/link").symlink_to(tmp_path)
+    with pytest.raises(DeliveryError, match=r"lead out of the directory|reserved"):
+        write_destination(tmp_path / "d", {"a": b"", name: b""})
+    assert [files for _, _, files in os.walk(tmp_path) if files] == []
+
+
+def test_a_damaged_journal_is_named(tmp_path):
+    (tmp_path / ".anchor-d.state").write_text("[")
+    with pytest.raises(DeliveryError, match=r"\.anchor-d\.state is damaged; remove it"):
+        deliver(tmp_path / "d", {})

@@ -1,0 +1,147 @@
+"""What the targets tell a rollout, and the cache of ``exec``, with real commands and no cluster."""
+
+import errno
+import os
+import signal
+from functools import partial
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from anchor.agent.delivery import process_target
+from anchor.agent.delivery.fallback import Cache
+from anchor.agent.delivery.file_target import FileTarget
+from anchor.agent.delivery.files import Destination
+from anchor.agent.delivery.journal import Journal
+from anchor.agent.delivery.process_target import ProcessReconciler, ProcessTarget
+from anchor.agent.delivery.source import Input
+from anchor.agent.delivery.target import CheckError, DeliveryError, StoppedError
+from anchor.agent.delivery.variables import variables_of
+from anchor.agent.runner.command import Command
+from anchor.agent.runner.supervisor import HOOK, Supervisor
+from anchor.client import Refused, Unreachable
+
+pytestmark = pytest.mark.system
+
+render = partial(variables_of, allowed=(), command=())
+
+
+@pytest.fixture
+def supervisor(monkeypatch, tmp_path):
+    """One that leaves the signals of this process alone."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(process_target, "STARTUP_SECONDS", 0)
+    monkeypatch.setattr(process_target, "CHECK_INTERVAL_SECONDS", 0)
+    monkeypatch.setattr(process_target, "CHECK_TIMEOUT_SECONDS", 60)
+    with monkeypatch.context() as patch:
+        patch.setattr(signal, "signal", Mock())
+        patch.setattr(signal, "pthread_sigmask", Mock())
+        patch.setattr(Supervisor, "_receive", Mock())
+        supervisor = Supervisor(HOOK, Mock())
+    yield supervisor
+    if supervisor.run:
+        supervisor.run.stop(0)
+        supervisor.run.wait()
+
+
+def file_target(supervisor, check="", words=()):
+    Path("file").write_text("old")
+    return FileTarget(
+        journal=Journal(Destination(Path("file"), None, is_directory=False)),
+        render=lambda keys: keys.keys[b"v"], check=check, command=Command(words, {}),
+        timeout_seconds=60, allows_empty=False, supervisor=supervisor, reporter=Mock(),
+    )  # fmt: skip
+
+
+def cache(prefix=b"app/", warn=print, path="cache"):
+    return Cache(Path(path), [prefix], render, warn)
+
+
+def server(supervisor, check=""):
+    command = Command(("sleep", "600"), {})
+    return ProcessTarget(command, render, supervisor, Mock(), 0.001, check, cache())
+
+
+def apply(target, value):
+    target.change_for(Input(1, {b"app/": {b"v": value}}))()
+
+
+@pytest.mark.parametrize("path", ["{}", "file"])
+def test_a_revert_fails_while_the_check_rejects_the_previous_file_too(supervisor, path):
+    target = file_target(supervisor, f"grep -q old {path} && test -e well")
+    with pytest.raises(CheckError):
+        apply(target, b"new")
+    with pytest.raises(DeliveryError, match=r"^the check exited"):
+        target.revert()
+    Path("well").touch()
+    target.revert()
+
+
+def test_a_revert_fails_while_the_file_cannot_be_written(supervisor, monkeypatch):
+    target = file_target(supervisor)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fchmod", Mock(side_effect=OSError(errno.EROFS, "read-only")))
+        with pytest.raises(CheckError):
+            apply(target, b"new")
+        with pytest.raises(DeliveryError, match="read-only"):
+            target.revert()
+    target.revert()
+    assert Path("file").read_text() == "old"
+
+
+def test_a_stop_that_reaches_the_command_first_is_no_failure(supervisor):
+    target = file_target(supervisor, words=("sh", "-c", "cat file >> reloads; kill $$"))
+    was_stopped = supervisor.was_stopped
+    supervisor.was_stopped = lambda run: supervisor.finish() or was_stopped(run)
+    with pytest.raises(StoppedError):
+        apply(target, b"new")
+    target.revert()
+    assert (Path("file").read_text(), Path("reloads").read_text()) == ("old", "new")
+    assert target.journal.is_reload_owed
+
+
+def test_an_unhealthy_server_returns_to_the_previous_variables(supervisor):
+    target = server(supervisor, 'test "$V" = good -a ! -e broken')
+    apply(target, b"good")
+    with pytest.raises(DeliveryError, match="not healthy"):
+        apply(target, b"bad")
+    assert cache().variables == {"V": b"good"}
+    Path("broken").touch()
+    with pytest.raises(DeliveryError, match="not healthy"):
+        target.revert()
+    run = supervisor.run
+    Path("broken").unlink()
+    target.revert()
+    assert supervisor.run is run
+
+
+def test_a_slow_server_is_checked_again(supervisor, monkeypatch):
+    monkeypatch.setattr(process_target, "STARTUP_SECONDS", 60)
+    apply(server(supervisor, "test -e ready || ! touch ready"), b"1")
+
+
+def test_a_denied_host_does_not_use_its_cache_even_in_a_later_outage(supervisor):
+    cache().save({"V": b"1"})
+    errors = Refused("forbidden", "", 403), Unreachable()
+    client = Mock(config=Mock(side_effect=errors))
+    reconciler = ProcessReconciler(client, [b"app/"], server(supervisor), Mock())
+    for error in errors:
+        with pytest.raises(type(error)):
+            reconciler.step()
+    assert supervisor.run is None
+
+
+def test_the_cache_is_private_and_its_faults_are_warnings(tmp_path):
+    path, warnings = tmp_path / "cache", []
+    opened = partial(cache, warn=warnings.append, path=path)
+    path.write_text("[]")
+    path.chmod(0o644)
+    opened().save({"V": b"\xff\n"})
+    assert (opened().variables, path.stat().st_mode & 0o777) == ({"V": b"\xff\n"}, 0o600)
+    assert opened(b"other/").variables is None
+    opened().save({"PATH": b"."})
+    assert opened().variables is None
+    opened(path=tmp_path / "absent/cache").save({})
+    reasons = "damaged", "other prefixes", "--allow PATH", "create its directory"
+    assert all(reason in text for reason, text in zip(reasons, warnings, strict=True))
