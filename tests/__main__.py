@@ -11,7 +11,7 @@
 ``python3 -m tests --environment``  only creates the environment and prints its interpreter's path
 
 Arguments after one of these options go to pytest. After ``--all`` they must not select tests.
-``tests/tiers.py`` defines the tiers.
+``tests/support/plugins/tiers.py`` defines the tiers.
 
 The first run creates a virtual environment below ``.cache/`` from the lock files in ``.build/``: a
 small one for the default tier, and one with all development tools for the other commands. An
@@ -36,8 +36,8 @@ from build_zipapp import (
     install,
     switch_if_needed,
 )
-from tests import quick
-from tests.branch_coverage import PURE_PACKAGES
+from tests.support import quick
+from tests.support.plugins.branch_coverage import PURE_PACKAGES
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -93,7 +93,7 @@ def environment(steps: "tuple[tuple[str, ...], ...]" = FULL) -> "Path":
 
 
 def run_quick_checks(*arguments: str) -> int:
-    """Run the checks of ``tests/quick.py``."""
+    """Run the checks of ``tests/support/quick.py``."""
     return quick.run_checks(environment(), *arguments)
 
 

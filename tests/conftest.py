@@ -16,8 +16,8 @@ import pytest
 from hypothesis import is_hypothesis_test, settings
 
 from anchor.system import gc_tuning
-from tests.branch_coverage import is_traced
-from tests.order import long_tests_first
+from tests.support.plugins.branch_coverage import is_traced
+from tests.support.plugins.order import long_tests_first
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -28,14 +28,14 @@ if _HAS_SERVER:
     from anchor.node.recorders.slow_requests import SlowLog
 
 pytest_plugins = [
-    "tests.tiers",
-    "tests.seeds",
-    "tests.cpu_times",
-    "tests.early_failures",
-    "tests.memory_files",
+    "tests.support.plugins.tiers",
+    "tests.support.plugins.seeds",
+    "tests.support.plugins.cpu_times",
+    "tests.support.plugins.early_failures",
+    "tests.support.plugins.memory_files",
     "tests.cluster.forking",
-    "tests.seaweedfs",
-    "tests.mock_s3",
+    "tests.support.programs.seaweedfs",
+    "tests.support.programs.mock_s3",
 ]
 
 # A busy machine must not fail a test. A failure prints the data that reproduces it.

@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from tests.admission.model import Node, Sender
-from tests.scale import scaled
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 ONSET_SECONDS, MEASURED_SECONDS = 3, 6
 

@@ -28,7 +28,7 @@ from anchor.system import gc_tuning
 from tests.api.directories import node_directory
 from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.processes import children_of
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -30,7 +30,7 @@ from anchor.settings import VERSION, Settings
 from anchor.storage.log import raft_database
 from anchor.storage.state import database
 from tests.api.directories import node_directory
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

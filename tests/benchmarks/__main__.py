@@ -36,8 +36,8 @@ from tests.benchmarks.comparison.runs import Plan, compare
 from tests.benchmarks.comparison.scale import footprint, growth
 from tests.benchmarks.comparison.workloads import ROWS, draw
 from tests.benchmarks.publishing import saved, tables
-from tests.debian import NotFoundError
 from tests.released.versions import NoHistoryError, sources_of
+from tests.support.programs.debian import NotFoundError
 
 SECTIONS = {each.__name__: each for each in (apiserver, failover, clients, growth, footprint)}
 MIN_SAVED_RUNS, MIN_SAVED_SECONDS = 5, 5.0  # for the workloads

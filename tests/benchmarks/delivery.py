@@ -17,7 +17,7 @@ from statistics import median
 
 from anchor.client import Client
 from tests.cluster.processes import command, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 KEYS = 100
 PAUSE_SECONDS = 0.5  # between changes, so that they are not one burst

@@ -27,7 +27,7 @@ from anchor.client import Client
 from anchor.conventions.instances import PREFIX
 from tests.cluster.processes import RESPONSE_SECONDS, children_of, command, running_cluster
 from tests.soak.heavy.monitor import cpu_seconds_of
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 ROWS = {"shared": 2000, "separate": 1000}  # the instances; 2,000 sessions saturate two cores
 LARGE, SMALL = "large", "small"  # the names of the services

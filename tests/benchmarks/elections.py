@@ -31,8 +31,8 @@ from tests.benchmarks.harness.wrk import run_wrk, wrk_command
 from tests.cluster.processes import Cluster
 from tests.kubernetes.dns import DnsServer
 from tests.kubernetes.network import BRIDGE, NODE_ADDRESS, Network
-from tests.nftables import find_nft, nft
 from tests.released.versions import ROOT, VERSION_0_7, sources_of
+from tests.support.programs.nftables import find_nft, nft
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,7 +5,7 @@ import pytest
 from anchor.client import Client
 from tests.benchmarks.discovery import ROWS, RegistrationLostError, holding, main
 from tests.cluster.processes import running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.mark.long

@@ -15,7 +15,7 @@ from statistics import median
 
 from tests.cluster.harness.network import unavailable_reason
 from tests.cluster.harness.writers import Writers
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import running_fragile_pair, running_pair
 
 PAUSE_SECONDS = 0.005  # between a client's writes, and so the resolution

@@ -10,7 +10,7 @@ import pytest
 
 from anchor.cli.commands.installation.completion import all_commands
 from anchor.cli.parse import parse_command_line
-from tests.debian import require_packages
+from tests.support.programs.debian import require_packages
 
 # What is typed before the Tab key, and the resulting last word.
 CASES = {

@@ -13,7 +13,7 @@ import pytest
 from anchor.cli.usage.help import program_name
 from anchor.settings import VERSION
 from tests.cli.processes import ROOT, environment, run
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 if TYPE_CHECKING:
     from pathlib import Path

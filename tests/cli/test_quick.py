@@ -14,7 +14,7 @@ from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply
 from tests.cluster.processes import running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

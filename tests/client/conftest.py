@@ -11,7 +11,7 @@ import pytest
 
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.client.fakes import RecordedSleep, SuspendableMachine
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

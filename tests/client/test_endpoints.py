@@ -20,7 +20,7 @@ from tests.client.fakes import (
     json_reply,
     problem,
 )
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Callable

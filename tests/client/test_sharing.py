@@ -109,7 +109,7 @@ def _increment(client: Client, key: str) -> None:
 GREENLETS = """
 import gevent, time
 from tests.client.fakes import Act, FakeNode
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 with FakeNode() as node, Client(node.endpoint) as client:
     def work(number):
         for _ in range(5):

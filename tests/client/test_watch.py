@@ -23,7 +23,7 @@ from tests.client.fakes import (
     repeating_last,
 )
 from tests.client.replies import NUMBERS, line, put, watch_reply
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 class History:

@@ -14,7 +14,7 @@ from anchor.client.clock import clock
 from anchor.client.core import retry
 from tests.client.fake_cluster import json_reply
 from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.harness.counter_client import ClientStats, CounterClient, ServerError
 from tests.cluster.harness.leader_faults import LeaderFaults
 from tests.cluster.processes import Cluster, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection

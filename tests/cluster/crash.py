@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.system.failpoints import POINTS, VARIABLE
 from tests.cluster.harness.writers import PAUSE_SECONDS, Writers, missing_keys
 from tests.cluster.processes import Cluster, running_cluster
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess

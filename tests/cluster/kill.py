@@ -19,7 +19,7 @@ from pathlib import Path
 
 from tests.cluster.harness.writers import COMMIT_UNKNOWN, WriteError, Writers, missing_keys
 from tests.cluster.processes import Cluster, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 MAX_FAILOVER_SECONDS = 3.0
 REQUEST_TIMEOUT = "5s"

@@ -30,8 +30,8 @@ from typing import TYPE_CHECKING, Any
 from tests.cluster.harness.configuration_monitor import ConfigurationMonitor
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import Cluster, NodeProcess
-from tests.ports import free_ports
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.raft import Configuration, Member
 from tests.cluster.forking import ForkedProcess, can_fork
-from tests.ports import free_ports
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     import ssl

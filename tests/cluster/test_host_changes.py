@@ -28,8 +28,8 @@ from tests.cluster.processes import (
     running_cluster,
     wait_until_gone,
 )
-from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
-from tests.waiting import eventually
+from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from playwright.sync_api import sync_playwright
 
-from tests import debian
+from tests.support.programs import debian
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

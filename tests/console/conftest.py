@@ -13,7 +13,7 @@ from tests.cluster.processes import running_cluster
 from tests.console.chromium import running_browser, unpack
 from tests.console.clusters import cluster_with_tokens
 from tests.console.tabs import Tabs
-from tests.debian import NotFoundError
+from tests.support.programs.debian import NotFoundError
 
 
 @pytest.fixture(scope="package")

@@ -13,7 +13,7 @@ from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.processes import running_cluster
 from tests.console.tabs import MARKUP, origin
 from tests.diagnostics.doctor.reports import witness_field
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def region(page, name):

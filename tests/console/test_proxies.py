@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from tests.cluster.processes import running_cluster
 from tests.console.keys.store import press, put, shown_value, value_of
-from tests.proxies import plain_nginx
+from tests.support.programs.proxies import plain_nginx
 
 HOST = "console.localhost"  # a browser resolves it to loopback
 

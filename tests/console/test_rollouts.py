@@ -12,7 +12,7 @@ from anchor.conventions.rollouts import Attempt, Status, encode
 from tests.cluster.processes import command
 from tests.console.clusters import post
 from tests.console.tabs import MARKUP, assert_fits
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

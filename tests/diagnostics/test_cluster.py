@@ -11,7 +11,7 @@ from anchor.node.inspection import Report
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.diagnostics.doctor.reports import witness_field
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def view(voters="abc", outgoing="", learners="", *, leader="a", cut_off="", lag=0, **members):

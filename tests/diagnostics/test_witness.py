@@ -9,7 +9,7 @@ from anchor.tui.model.cluster import Health, Sample, build_cluster
 from anchor.tui.model.status import parse_status
 from tests.cli.processes import run
 from tests.diagnostics.doctor.fixing import apply, wait_for
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import running_pair
 
 

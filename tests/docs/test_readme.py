@@ -19,8 +19,8 @@ from tests.docs.pages import README
 from tests.etcd.servers import program
 from tests.packaging.built_file import pyz
 from tests.packaging.containers import OFFLINE
+from tests.support.waiting import eventually
 from tests.tui.pty_terminal import Terminal
-from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

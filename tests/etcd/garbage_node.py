@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from anchor.__main__ import main
-from tests.garbage import count_garbage
+from tests.support.garbage import count_garbage
 
 
 def report_garbage(path):

@@ -19,7 +19,7 @@ from anchor.etcd.methods import AUTH_METHODS, METHODS
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.processes import Cluster
 from tests.cluster.shims import compile_shim
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,8 +15,8 @@ from anchor.node import open_node
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import Policy
 from anchor.settings import VERSION, Settings
-from tests.ports import free_ports
-from tests.waiting import run_until
+from tests.support.ports import free_ports
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

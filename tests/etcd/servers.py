@@ -19,7 +19,7 @@ from tests.cluster.processes import (
     placements,
     running_cluster,
 )
-from tests.debian import require_packages
+from tests.support.programs.debian import require_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -23,7 +23,7 @@ from tests.cluster import processes
 from tests.cluster.processes import running_cluster
 from tests.etcd.grpc.http2_client import Http2Client
 from tests.etcd.locks.clients import GrpcClient, await_queue
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

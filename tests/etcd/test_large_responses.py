@@ -24,7 +24,7 @@ from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, CHUNK_BYTES, SCAN_SLOTS, SPARE_BYTES
 from anchor.storage import rocks
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, materialize, running_node
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

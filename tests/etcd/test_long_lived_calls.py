@@ -21,7 +21,7 @@ from tests.etcd.logins import (
     expire_logins,
     node_with_clock,
 )
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -12,7 +12,7 @@ from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.replica.errors import NoLeader, Stopping
 from tests.api.stores import NodeStore, running_store
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

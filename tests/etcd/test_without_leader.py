@@ -17,7 +17,7 @@ from anchor.etcd.errors import Code, EtcdError
 from tests.cluster.processes import running_cluster
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, END_STREAM, HEADERS, RawClient, frame
 from tests.etcd.servers import Stubs
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

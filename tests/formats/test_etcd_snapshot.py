@@ -20,9 +20,9 @@ from anchor.etcd.snapshot import bbolt, reader
 from anchor.formats.text import ImportFormatError
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply, problem
-from tests.debian import require_packages
 from tests.etcd.servers import running_anchor, running_etcd
 from tests.formats.samples import run_workload
+from tests.support.programs.debian import require_packages
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -22,7 +22,7 @@ from anchor.cli.importer.readers import read_directory, read_source
 from anchor.formats.json_exports import read_export
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import format_of, typed_hint
-from tests.conda import require_package
+from tests.support.programs.conda import require_package
 
 AWKWARD = [
     *(

@@ -30,7 +30,7 @@ from tests.fsm.purging import purging_all_sessions
 from tests.fsm.random_log import Original
 from tests.fsm.separation import check_separated_member, misplaced_bodies
 from tests.fsm.stores import DictStore
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 OLD, NEW = (letter * bodies.MIN_SEPARATED_BYTES for letter in (b"o", b"n"))
 

@@ -13,7 +13,7 @@ from tests.fsm.purging import purging_all_sessions
 from tests.fsm.random_log import KEYS, Original, backup_records
 from tests.fsm.separation import misplaced_bodies
 from tests.fsm.stores import DictStore
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 
 @pytest.fixture(params=range(scaled(4)))

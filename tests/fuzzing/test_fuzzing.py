@@ -10,7 +10,7 @@ import pytest
 
 from tests.fuzzing.mutators.mutator import Mutator
 from tests.fuzzing.targets import load_target, member
-from tests.seeds import SEED
+from tests.support.plugins.seeds import SEED
 
 # Inputs per target, enough for a few seconds each.
 INPUTS = {

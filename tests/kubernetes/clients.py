@@ -20,7 +20,7 @@ from tests.linearizability.checker import check
 from tests.soak.workloads.connection import Certainty, HttpConnection
 from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess

@@ -18,7 +18,7 @@ from tests.kubernetes.clients import Clients
 from tests.kubernetes.kubelet import NODE
 from tests.kubernetes.programs import CommandError
 from tests.kubernetes.rendering import CHART, NAME
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

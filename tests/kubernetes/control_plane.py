@@ -11,7 +11,6 @@ from contextlib import ExitStack, chdir, closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests import nftables
 from tests.etcd import servers
 from tests.etcd.control_plane import kubeadm
 from tests.etcd.control_plane.api import Api, ApiError
@@ -20,7 +19,8 @@ from tests.kubernetes.dns import DOMAIN, resolv_conf
 from tests.kubernetes.images import build_images
 from tests.kubernetes.kubelet import Kubelet
 from tests.kubernetes.network import NODE_ADDRESS, SERVICES_NETWORK, Network
-from tests.waiting import eventually
+from tests.support.programs import nftables
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

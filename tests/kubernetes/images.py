@@ -16,10 +16,10 @@ import sysconfig
 import venv
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.debian import locked
 from tests.kubernetes.programs import run
 from tests.kubernetes.rendering import ROOT
 from tests.released.versions import VERSION_0_7, sources_of
+from tests.support.programs.debian import locked
 
 if TYPE_CHECKING:
     from pathlib import Path

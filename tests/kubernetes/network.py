@@ -12,7 +12,7 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.nftables import nft
+from tests.support.programs.nftables import nft
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -6,8 +6,8 @@ import subprocess
 from functools import cache
 from typing import TYPE_CHECKING
 
-from tests.conda import require_package
 from tests.etcd.control_plane.kubeadm import VERSION
+from tests.support.programs.conda import require_package
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

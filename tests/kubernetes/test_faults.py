@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.harness.loop_disk import fill
 from tests.kubernetes.programs import CommandError, run
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

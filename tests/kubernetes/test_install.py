@@ -12,7 +12,7 @@ from tests.kubernetes.images import RELEASED_TAG, released_chart
 from tests.kubernetes.rendering import release
 from tests.kubernetes.validation import title
 from tests.released.versions import VERSION_0_7
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 PODS = ("anchor-0", "anchor-1", "anchor-2")
 

@@ -9,7 +9,7 @@ import pytest
 from tests.kubernetes.cluster import CommandError
 from tests.kubernetes.images import released_chart
 from tests.kubernetes.rendering import release
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.kubernetes.cluster import Kubernetes

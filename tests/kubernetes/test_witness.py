@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.security import pki_directory
-from tests import minio
 from tests.cluster.processes import command
 from tests.kubernetes.kubelet import NODE_HOST
 from tests.kubernetes.network import NODE_ADDRESS
 from tests.kubernetes.programs import DIE_WITH_PARENT, run
-from tests.seaweedfs import BUCKET, WRITER
-from tests.waiting import eventually
+from tests.support.programs import minio
+from tests.support.programs.seaweedfs import BUCKET, WRITER
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests import conda, debian
 from tests.cli.process.namespaces import require_namespaces
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.programs import conda, debian
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.backup.locations.keys import new_identity
-from tests.debian import locked
 from tests.packaging.smoke import SmokeError, check_cluster, logs, start
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs.debian import locked
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from tests.seaweedfs import Prefix
+    from tests.support.programs.seaweedfs import Prefix
 
 
 ROOT = Path(__file__).resolve().parent.parent.parent

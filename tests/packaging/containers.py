@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Self
 
 from tests.cluster.processes import children_of
 from tests.kubernetes import container
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

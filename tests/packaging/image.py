@@ -22,12 +22,12 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from urllib.request import urlopen
 
-from tests import debian
 from tests.packaging import dockerfile
 from tests.packaging.containers import RunningContainer
 from tests.packaging.dockerfile import Image
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs import debian
+from tests.support.waiting import eventually
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 CONTEXT = ROOT / "examples/docker"
@@ -49,7 +49,7 @@ PACKAGES = (
 def image_of(file: Path) -> Image:
     """Return the image for a standalone ``anchor.pyz``, building it unless it is cached.
 
-    Raises :exc:`tests.debian.NotFoundError` if it cannot be built on this machine.
+    Raises :exc:`tests.support.programs.debian.NotFoundError` if it cannot be built on this machine.
     """
     sources = [path for path in CONTEXT.iterdir() if path.is_file() and path.suffix not in BUILT]
     inputs = [file, *sorted(sources), Path(__file__), Path(dockerfile.__file__)]

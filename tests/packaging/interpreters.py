@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.conda import require_package
+from tests.support.programs.conda import require_package
 
 SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
 TOO_NEW = "3.15"  # for the server, but not for the client

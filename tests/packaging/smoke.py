@@ -22,8 +22,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
-from tests.waiting import eventually
+from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -10,18 +10,18 @@ from contextlib import ExitStack
 import pytest
 
 from anchor.client.ticks.protocol import Record
-from tests import debian
 from tests.backup.locations.keys import new_identity
 from tests.cli.process.namespaces import NAMESPACE
 from tests.cluster.processes import children_of
 from tests.packaging import smoke
 from tests.packaging.bare_host import BareHost
 from tests.packaging.built_file import serve
-from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
-from tests.seaweedfs import WRITER
+from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.support.programs import debian
+from tests.support.programs.seaweedfs import WRITER
+from tests.support.waiting import eventually
 from tests.testing.support import PYTEST, output_of, python
 from tests.tui.pty_terminal import Terminal
-from tests.waiting import eventually
 
 DEBIAN_CA_STORE = "etc/ssl/certs/ca-certificates.crt"
 RHEL_CA_STORE = "etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"

@@ -12,7 +12,7 @@ from pathlib import Path
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cluster.processes import children_of
 from tests.packaging.built_file import PYTHON
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def test_sigterm_stops_the_launcher_while_it_unpacks(

@@ -14,7 +14,7 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
 from tests.packaging.built_file import ROOT
-from tests.ports import consecutive_ports
+from tests.support.ports import consecutive_ports
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -19,9 +19,9 @@ from tests.backup.locations.keys import new_identity
 from tests.packaging import smoke
 from tests.packaging.built_file import PYTHON
 from tests.packaging.interpreters import OTHERS, find_python
-from tests.ports import free_ports
-from tests.tiers import UNSUPPORTED
-from tests.waiting import eventually
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,13 +10,13 @@ from functools import partial
 
 import pytest
 
-from tests import debian
-from tests.conda import require_package
 from tests.packaging import smoke
 from tests.packaging.built_file import PYTHON, ROOT, back_up_to_s3, build, run, serve
 from tests.packaging.interpreters import SUPPORTED, find_python
-from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.support.programs import debian
+from tests.support.programs.conda import require_package
 from tests.tui.pty_terminal import Terminal
 
 pytestmark = pytest.mark.long

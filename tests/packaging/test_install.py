@@ -28,8 +28,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.settings import VERSION
 from tests.packaging import smoke
 from tests.packaging.built_file import PYTHON, ROOT, back_up_to_s3, copy_checkout, run
-from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.packaging.built_file import PYTHON, run, serve
-from tests.ports import consecutive_ports
+from tests.support.ports import consecutive_ports
 from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:

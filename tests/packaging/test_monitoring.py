@@ -12,7 +12,7 @@ from prometheus_client import ProcessCollector
 
 from anchor.node.monitoring.metrics import SECTIONS
 from tests.packaging.built_file import ROOT
-from tests.prometheus import promtool
+from tests.support.programs.prometheus import promtool
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

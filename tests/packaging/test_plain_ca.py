@@ -18,7 +18,7 @@ from tests.client.fakes import error_of
 from tests.cluster.processes import Cluster, bootstrap_single_node
 from tests.packaging.built_file import ROOT
 from tests.packaging.interpreters import SUPPORTED, find_python
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(
     not all(map(shutil.which, ("openssl", "curl"))), reason="needs openssl and curl"

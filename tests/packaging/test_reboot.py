@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from anchor.cli.usage import manual
-from tests import guest
+from tests.support.programs import guest
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 

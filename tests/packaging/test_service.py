@@ -13,9 +13,9 @@ import pytest
 from tests.agent.discovery import page
 from tests.packaging.built_file import PYTHON
 from tests.packaging.systemd_machine import Machine, why_unavailable
-from tests.seaweedfs import WRITER
-from tests.tiers import UNSUPPORTED
-from tests.waiting import eventually
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.programs.seaweedfs import WRITER
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,7 +11,7 @@ import pytest
 from tests.backup.locations.keys import new_identity
 from tests.packaging.built_file import PYTHON, ROOT
 from tests.packaging.systemd_machine import Machine, why_unavailable
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

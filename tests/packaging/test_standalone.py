@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from tests import debian
 from tests.cli.process.namespaces import require_namespaces
 from tests.packaging import smoke
-from tests.ports import free_ports
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.ports import free_ports
+from tests.support.programs import debian
 
 
 @pytest.fixture(params=["dash", "bash", "busybox"])

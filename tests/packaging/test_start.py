@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 PARENT = """
 import os, subprocess, sys

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cluster.harness.network import Network
-from tests.debian import require_packages
 from tests.packaging.built_file import ROOT
-from tests.ports import free_ports
+from tests.support.ports import free_ports
+from tests.support.programs.debian import require_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

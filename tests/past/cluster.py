@@ -31,7 +31,7 @@ from tests.cluster.shims import compile_shim
 from tests.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
 from tests.released.running import require_sources, restart
 from tests.released.versions import RELEASED
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

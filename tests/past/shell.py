@@ -13,8 +13,8 @@ from tests.cli.processes import ROOT
 from tests.cluster.processes import command
 from tests.etcd.servers import program
 from tests.past.cluster import read_write
+from tests.support.waiting import READY_SECONDS
 from tests.tui.pty_terminal import Terminal
-from tests.waiting import READY_SECONDS
 
 _PRINTED_CHARACTERS = 3000
 

@@ -8,8 +8,8 @@ import yaml
 
 from tests.agent.discovery.page import file_text
 from tests.agent.discovery.programs import SERVER
-from tests.proxies import NGINX, haproxy_program, nginx_program
-from tests.waiting import eventually
+from tests.support.programs.proxies import NGINX, haproxy_program, nginx_program
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.extended
 

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from tests.etcd.servers import running_etcd
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.extended
 

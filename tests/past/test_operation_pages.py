@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster.harness.secure import request_as
 from tests.past.cluster import PASSWORD
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.extended
 

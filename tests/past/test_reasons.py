@@ -11,13 +11,13 @@ from playwright.sync_api import expect
 from tests.agent.discovery.page import file_text
 from tests.agent.discovery.programs import SERVER, server_pid
 from tests.agent.discovery.readers import A, records, running_prometheus, scraped
-from tests.conda import require_package
 from tests.console.chromium import running_browser, unpack
 from tests.console.keys.store import press, submit
 from tests.console.tabs import Tabs
-from tests.debian import require_packages
-from tests.proxies import is_listening
-from tests.waiting import eventually
+from tests.support.programs.conda import require_package
+from tests.support.programs.debian import require_packages
+from tests.support.programs.proxies import is_listening
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.extended
 

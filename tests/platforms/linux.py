@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 needs_linux = pytest.mark.skipif(
     sys.platform != "linux", reason=f"{UNSUPPORTED}no /proc, and only one loopback address"

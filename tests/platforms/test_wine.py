@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests import conda, debian
 from tests.platforms.support import LINUX_COMMANDS, assert_names_wsl, assert_passes, run
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.programs import conda, debian
 
 pytestmark = [
     pytest.mark.extended,

@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from tests.raft.simulation import Simulation
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 
 pytestmark = pytest.mark.system
 

@@ -13,9 +13,9 @@ import pytest
 
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import NodeProcess, bootstrap_single_node, command
-from tests.ports import free_ports
 from tests.released.versions import RELEASED, ROOT, NoHistoryError, Released, sources_of
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

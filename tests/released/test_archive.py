@@ -18,7 +18,7 @@ from tests.cluster.backups.support import (
 from tests.cluster.harness.writers import Writers
 from tests.released.running import restart, run_subcommand, single_node
 from tests.released.versions import SINCE_PROTOCOL_5
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import Pair
 
 

@@ -11,7 +11,7 @@ from tests.cluster.processes import running_cluster
 from tests.etcd.logins import PASSWORD, Client, create_watch, enable_auth
 from tests.released.running import restart
 from tests.released.versions import PROTOCOL_6
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.parametrize("released", [PROTOCOL_6], ids=str)
 DENIED = "PERMISSION_DENIED: etcdserver: permission denied"

@@ -11,7 +11,7 @@ from anchor.client import Client, Refused
 from anchor.tui.model.client import DashboardClient
 from anchor.tui.model.history import read_latest_versions
 from tests.cluster.processes import Cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.mark.system

@@ -7,8 +7,8 @@ import pytest
 from anchor.client import Client, Locked, Refused
 from tests.cli.processes import run
 from tests.cluster.processes import Cluster
-from tests.proxies import plain_haproxy, plain_nginx
-from tests.waiting import eventually
+from tests.support.programs.proxies import plain_haproxy, plain_nginx
+from tests.support.waiting import eventually
 
 
 def test_keys_and_locks_work_with_every_release(tmp_path, released, sources):

@@ -7,10 +7,10 @@ import shutil
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.ports import free_ports
 from tests.released.dataset import read_dataset, store_sample_data
 from tests.released.running import run_script, run_snapshot
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

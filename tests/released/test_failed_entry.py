@@ -16,7 +16,7 @@ from anchor.fsm.transaction import MAX_NESTING
 from tests.cluster.processes import running_cluster
 from tests.released.running import run_snapshot, run_subcommand, single_node, start
 from tests.released.versions import VERSION_0_6, VERSION_0_7
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 KEYS = 60
 

@@ -9,7 +9,7 @@ from tests.agent.discovery.programs import running
 from tests.cluster.processes import command
 from tests.released.running import run_subcommand, single_node
 from tests.released.versions import ROOT, SINCE_VERSION_0_6
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 ADDRESS, SECOND_ADDRESS = "127.0.0.7:80", "127.0.0.8:80"
 

@@ -18,7 +18,7 @@ from tests.released.running import restart, run_snapshot, run_subcommand, single
 from tests.released.versions import PROTOCOL_6, RELEASED, SINCE_PROTOCOL_5, VERSION_0_5
 from tests.storage.builders import opened
 from tests.storage.raw_files import files_with
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 SIZES = (5000, 20_000)  # Before protocol 7, only the second was split.
 

@@ -8,7 +8,7 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
 from tests.released.running import restart
 from tests.released.versions import PROTOCOL_6
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def grant(node, lease):

@@ -5,7 +5,7 @@ import pytest
 from tests.cluster.membership import get_json, is_removed
 from tests.cluster.processes import running_cluster
 from tests.released.versions import VERSION_0_7
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize("released", [VERSION_0_7], ids=str)

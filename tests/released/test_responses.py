@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, NamedTuple
 import pytest
 
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.ports import free_ports
 from tests.released.corrections import (
     INTERFACE_CORRECTIONS,
     OLD_CLI_CORRECTIONS,
@@ -27,7 +26,8 @@ from tests.released.routes import (
 from tests.released.running import run_script
 from tests.released.subcommands import every_subcommand, run_subcommands, without_a_leader
 from tests.released.transcripts import Step, differences, normalized
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

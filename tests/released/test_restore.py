@@ -14,10 +14,10 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster.backups.abandoning import check_old_waiter_queues_again, save_backup
 from tests.cluster.backups.support import check_watch_fails, write
 from tests.cluster.processes import NodeProcess, bootstrap_single_node
-from tests.ports import free_ports
 from tests.released.running import only_oldest, run_snapshot, start
 from tests.released.versions import RELEASED
-from tests.waiting import READY_SECONDS
+from tests.support.ports import free_ports
+from tests.support.waiting import READY_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

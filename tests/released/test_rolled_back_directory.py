@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.members.support import fails_to_start, post, rolled_back, write
 from tests.cluster.processes import NodeProcess, running_cluster
 from tests.released.running import only_oldest, restart
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

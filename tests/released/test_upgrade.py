@@ -17,7 +17,7 @@ from tests.released.members import FLAGS, compact_log, protocols, replace
 from tests.released.running import only_oldest, restart
 from tests.released.versions import RELEASED
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -13,7 +13,7 @@ from anchor.replica.errors import (
 )
 from anchor.replica.writes import MAX_ROUND_BYTES, Batch, WriteQueue
 from tests.replica.replicas import Client, done
-from tests.work import executed_lines
+from tests.support.work import executed_lines
 
 RESULT = Result(existed=False, create_index=1, mod_index=1, version=1)
 

@@ -12,7 +12,7 @@ import pytest
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.validation import preload_chain
 from tests.security.pki import intermediate_ca
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason=f"{UNSUPPORTED}no memfd_create")
 

@@ -9,11 +9,11 @@ from collections import Counter
 
 import pytest
 
-from tests.seeds import FIRST_SEED
 from tests.simulation.plan import generate_plan
 from tests.simulation.report.explain import explain
 from tests.simulation.report.shrinking import failure_of
 from tests.simulation.simulation import Simulation
+from tests.support.plugins.seeds import FIRST_SEED
 
 pytestmark = pytest.mark.system
 

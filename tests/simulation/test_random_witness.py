@@ -6,11 +6,11 @@ from collections import Counter
 
 import pytest
 
-from tests.seeds import FIRST_SEED
 from tests.simulation.report.explain import explain
 from tests.simulation.report.shrinking import failure_of
 from tests.simulation.simulation import Simulation
 from tests.simulation.witness_plan import generate_witness_plan
+from tests.support.plugins.seeds import FIRST_SEED
 
 QUICK_SEEDS = 4  # for the default tier
 COVERAGE_SEEDS = 25

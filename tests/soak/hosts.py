@@ -17,9 +17,9 @@ from tests.cluster.harness.loop_disk import Disk, unavailable_reason
 from tests.cluster.harness.network import Network
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
-from tests.ports import free_ports
 from tests.soak.workloads.lock_holders import HOLDERS, Holders
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

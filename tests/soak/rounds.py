@@ -28,7 +28,7 @@ from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
 from tests.soak.workloads.services import SERVICES, Service, check_early_expiry, check_late_expiry
 from tests.soak.workloads.transactions import Transaction
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -10,7 +10,6 @@ import pytest
 
 from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
 from tests.cluster.harness.network import unavailable_reason as no_rules
-from tests.seeds import SEED
 from tests.soak.checks.restores import RestoreCheck, archive_flags
 from tests.soak.faults.catalog import BY_NAME, Fault, Kind, possible_lanes
 from tests.soak.faults.holder import current_holder, paused
@@ -23,7 +22,8 @@ from tests.soak.pacing import Pace
 from tests.soak.rounds import CONSISTENCIES, Round
 from tests.soak.support import assert_passed
 from tests.soak.workloads import lock_holders as holders
-from tests.waiting import POLL_SECONDS, eventually
+from tests.support.plugins.seeds import SEED
+from tests.support.waiting import POLL_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -20,7 +20,7 @@ from tests.states.client import RPCS, Client
 from tests.states.probe import Counters
 from tests.states.reads import all_reads, catch_up
 from tests.states.thresholds import MAX_RECORDS_PER_STEP
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -4,9 +4,9 @@ from importlib import import_module
 
 import pytest
 
-from tests.seeds import FIRST_SEED
 from tests.states.scenario import run
 from tests.states.thresholds import THRESHOLDS
+from tests.support.plugins.seeds import FIRST_SEED
 
 
 @pytest.mark.system

@@ -10,7 +10,7 @@ from anchor.etcd.election_pb2 import CampaignResponse
 from anchor.fsm import prefix_end
 from tests.states.arguments import BUSY_KEYS, CONTENDED_LOCK, DIRECTORIES
 from tests.states.thresholds import LARGE_LEASE_KEYS, MAX_RECORDS_PER_STEP
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

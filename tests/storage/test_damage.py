@@ -10,8 +10,8 @@ import pytest
 
 from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory, StorageError
-from tests.seeds import FIRST_SEED
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, fill, opened
+from tests.support.plugins.seeds import FIRST_SEED
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -22,7 +22,7 @@ from anchor.storage.disk_space import (
 from anchor.storage.state.database import RocksState
 from tests.cluster.harness.small_disk import small_disk
 from tests.storage.builders import opened
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -16,7 +16,7 @@ from tests.cluster.harness import loop_disk
 from tests.storage import large_values
 from tests.storage.builders import NODE_ID, configuration, opened
 from tests.storage.torn_tails import PAGE_BYTES, append, newest_log
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -31,7 +31,7 @@ from anchor.storage.rocksdb_files import (
 )
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
 from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, put, zero
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 if TYPE_CHECKING:
     from collections.abc import Callable

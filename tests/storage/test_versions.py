@@ -18,7 +18,7 @@ from anchor.storage.log import stable
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage import old_formats
 from tests.storage.builders import NODE_ID, configuration, opened
-from tests.unpacking import unpack
+from tests.support.unpacking import unpack
 
 if TYPE_CHECKING:
     from pathlib import Path

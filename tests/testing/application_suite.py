@@ -8,7 +8,7 @@ import pytest
 
 from anchor.client import Client
 from anchor.testing import reuse
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 reuse.REPAIR_SECONDS = READY_SECONDS  # A slow repair would be abandoned for a new cluster.
 

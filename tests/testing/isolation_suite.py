@@ -11,7 +11,7 @@ import pytest
 
 from anchor.client import ClientError, Compacted, Unreachable
 from anchor.testing import ServerError, reuse
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 reuse.REPAIR_SECONDS = READY_SECONDS  # A slow repair would be abandoned for a new cluster.
 

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from build_zipapp import LOCKS, pip_command
-from tests.debian import CACHE, locked
+from tests.support.programs.debian import CACHE, locked
 
 
 def patching_libraries():

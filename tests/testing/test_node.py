@@ -15,8 +15,8 @@ from anchor.testing import Cluster, Node, ServerError
 from anchor.testing.server import find_server
 from tests.cli.processes import run
 from tests.cluster.processes import is_running, wait_until_gone
+from tests.support.waiting import eventually
 from tests.testing.support import output_of, processes_of, python, script, supervisor_of
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

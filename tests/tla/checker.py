@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from build_zipapp import BuildError
-from tests import pypi
+from tests.support.programs import pypi
 from tests.tla.traces import Step, Translator
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 from tests.cluster.processes import running_cluster
+from tests.support.waiting import eventually
 from tests.tla.traces import Step, Trace, completed
-from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -16,7 +16,7 @@ from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import LocalMember, ProbeResult, Transport
 from anchor.transport.rpc import dialing
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 from tests.transport.harness import CLUSTER, OPTIONS, FakeNode, append
 
 if TYPE_CHECKING:

@@ -16,8 +16,8 @@ import pytest
 
 from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import CallTimeout, JoinRequest, TransportOptions
-from tests.ports import free_ports
-from tests.stopwatch import Stopwatch
+from tests.support.ports import free_ports
+from tests.support.stopwatch import Stopwatch
 from tests.transport.harness import OPTIONS, FakeNode, Network, append, running_network
 
 if TYPE_CHECKING:

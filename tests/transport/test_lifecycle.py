@@ -20,7 +20,7 @@ from anchor.transport import (
     Unreachable,
 )
 from anchor.transport.errors import BindFailed, ForwardClosed, PortInUse
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, running_network
 
 

@@ -21,6 +21,7 @@ from anchor.transport.incoming.server import PeerServer
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
+from tests.support.waiting import eventually
 from tests.transport.harness import (
     CLUSTER,
     ResponseIterator,
@@ -30,7 +31,6 @@ from tests.transport.harness import (
 )
 from tests.transport.relay import Relay, relay_to
 from tests.transport.snapshot_peers import MESSAGE, Follower, Receiver, Source
-from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

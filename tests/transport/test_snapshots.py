@@ -24,6 +24,7 @@ from anchor.transport import (
 from anchor.transport.codec import Malformed
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
+from tests.support.waiting import eventually
 from tests.transport.harness import CLUSTER, Network, incarnation_of, running_network
 from tests.transport.snapshot_peers import (
     CONTENTS,
@@ -33,7 +34,6 @@ from tests.transport.snapshot_peers import (
     Source,
     manifest_of,
 )
-from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from gevent import monkey
 
-from tests.priority import prioritize
+from tests.support.priority import prioritize
 from tests.transport.on_gevent import ON_GEVENT
 
 HERE = Path(__file__).parent

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Self
 import pyte
 
 from tests.cli.processes import COMMAND, ROOT, environment
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -17,8 +17,8 @@ from anchor.conventions.instances import Instance
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
 from tests.cluster.processes import running_cluster
+from tests.support.waiting import eventually
 from tests.tui.pty_terminal import shows
-from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -15,10 +15,10 @@ import pytest
 from anchor.tui.terminal import Terminal as OurTerminal
 from tests.cli.processes import run
 from tests.client.fakes import Act, FakeNode, Reply, json_reply, problem
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import eventually
 from tests.tui.clusters import status
 from tests.tui.pty_terminal import Terminal
-from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -14,7 +14,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from urllib.request import Request, urlopen
 
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 SERVER = "10.0.0.254"
 START_SERVER = f"""

@@ -8,8 +8,8 @@ from tests.cluster.harness.network import Network
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 SHIMS = ("own_address", "fsync_faults")
 SHORT_TIMEOUTS = ("--election-timeout=400ms", "--heartbeat=40ms", "--request-timeout=1s")

@@ -15,8 +15,8 @@ from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.network import unavailable_reason
 from tests.cluster.processes import children_of, is_running
 from tests.cluster.shims import compile_shim
-from tests.seaweedfs import WRITER, use_environment
-from tests.waiting import eventually
+from tests.support.programs.seaweedfs import WRITER, use_environment
+from tests.support.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_fragile_pair, running_pair
 from tests.witness.stores.http_server import FaultyS3, serving
 

@@ -10,7 +10,7 @@ from anchor.backup.scheduled.listing import list_backups
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.backups.support import await_archived
 from tests.etcd.servers import Stubs
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, running_pair
 
 pytestmark = pytest.mark.system

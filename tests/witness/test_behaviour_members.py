@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, running_pair
 
 pytestmark = pytest.mark.system

@@ -9,7 +9,7 @@ from anchor.raft import Entry, EntryKind, WitnessRecord
 from tests.cluster.backups.support import await_archived, run_cli
 from tests.diagnostics.doctor.fixing import wait_for
 from tests.storage.builders import opened
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, Pair, running_pair
 
 pytestmark = pytest.mark.system

@@ -17,7 +17,7 @@ from anchor.raft import WitnessRecord
 from tests.cli.processes import run
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import RESPONSE_SECONDS, ROOT, Cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.stores.http_server import FaultyS3, serving
 
 pytestmark = pytest.mark.system

@@ -10,8 +10,8 @@ import pytest
 from anchor.client import Client
 from anchor.testing import Cluster, ServerError
 from tests.cli.processes import COMMAND, environment
-from tests.ports import consecutive_ports
-from tests.waiting import READY_SECONDS
+from tests.support.ports import consecutive_ports
+from tests.support.waiting import READY_SECONDS
 
 pytestmark = pytest.mark.system
 

@@ -7,8 +7,9 @@ import subprocess
 
 import pytest
 
-from tests import guest, waiting
 from tests.packaging.built_file import PYTHON, pyz
+from tests.support import waiting
+from tests.support.programs import guest
 from tests.witness import nfs_hosts
 
 __all__ = ["pyz"]

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cli.processes import run
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import Pair
 
 pytestmark = pytest.mark.system

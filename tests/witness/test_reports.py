@@ -15,7 +15,7 @@ from anchor.node.witness.vetting import Vetting
 from anchor.node.witness_status import holders_of, lost_survivor_advice
 from anchor.raft import Configuration, Witness, WitnessRecord, WitnessState
 from tests.diagnostics.doctor.reports import witness_field
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 RECORD = WitnessRecord("w", "c")
 

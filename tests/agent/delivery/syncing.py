@@ -5,7 +5,7 @@ import tempfile
 from contextlib import contextmanager
 
 from tests.cli.processes import COMMAND, environment
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 RECORD = "--", "sh", "-c", "cat app.txt >> reloads"
 """A command that appends the content of ``app.txt`` to the file ``reloads``."""

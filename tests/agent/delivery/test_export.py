@@ -10,7 +10,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.client import Client
 from tests.cli.processes import run
 from tests.cluster.processes import running_cluster
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.system
 

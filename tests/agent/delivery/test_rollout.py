@@ -23,7 +23,7 @@ from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import running_cluster
 from tests.released.versions import RELEASED, VERSION_0_5, VERSION_0_7, sources_of
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -12,7 +12,7 @@ from anchor.client.config import fallback
 from anchor.testing import Cluster
 from tests.agent.delivery.syncing import text_of, wait_for_text
 from tests.cli.processes import COMMAND, environment
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

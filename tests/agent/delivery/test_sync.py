@@ -15,10 +15,10 @@ from anchor.client import Client, Key
 from tests.agent.delivery.syncing import RECORD, as_text, running_sync, text_of, wait_for_text
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import is_running, running_cluster, wait_until_gone
-from tests.debian import require_packages
-from tests.ports import free_ports
-from tests.proxies import NGINX, is_listening
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs.debian import require_packages
+from tests.support.programs.proxies import NGINX, is_listening
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

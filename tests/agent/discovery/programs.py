@@ -17,9 +17,9 @@ from tests.agent.delivery.syncing import text_of
 from tests.agent.discovery import page
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.processes import RESPONSE_SECONDS, children_of
-from tests.ports import free_ports
-from tests.proxies import NGINX, haproxy_program, is_listening, nginx_program
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs.proxies import NGINX, haproxy_program, is_listening, nginx_program
+from tests.support.waiting import eventually
 
 SERVER = Path(__file__).with_name("server.py")
 CONNECTIONS = 4  # for each proxy

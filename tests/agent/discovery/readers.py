@@ -9,7 +9,7 @@ from contextlib import suppress
 from tests.agent.discovery import page
 from tests.agent.discovery.programs import running
 from tests.cluster.processes import RESPONSE_SECONDS
-from tests.debian import require_packages
+from tests.support.programs.debian import require_packages
 
 A, SRV = 1, 33
 

@@ -14,7 +14,7 @@ from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import RESPONSE_SECONDS, ROOT, command, running_cluster
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 __all__ = ["client_kind", "pytest_generate_tests"]  # run a test with both clients
 

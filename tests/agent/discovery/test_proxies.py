@@ -17,7 +17,7 @@ from tests.agent.discovery.programs import (
     server_pid,
 )
 from tests.cluster.processes import RESPONSE_SECONDS, NodeProcess, running_cluster, wait_until_gone
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.long
 

@@ -15,11 +15,11 @@ from tests.agent.discovery.readers import SRV, A, records, running_prometheus, s
 from tests.cli.processes import run
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
-from tests.conda import require_package
 from tests.etcd.clients.programs import go_scenario, read_line
-from tests.ports import free_ports
-from tests.proxies import is_listening
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs.conda import require_package
+from tests.support.programs.proxies import is_listening
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(scope="module")

@@ -13,10 +13,10 @@ from tests.agent.discovery import page
 from tests.agent.discovery.programs import Proxy, new_address, running
 from tests.cli.processes import COMMAND, run
 from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
-from tests.debian import require_packages
-from tests.ports import free_ports
-from tests.proxies import nginx_program, running_nginx
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs.debian import require_packages
+from tests.support.programs.proxies import nginx_program, running_nginx
+from tests.support.waiting import eventually
 
 MARIADB = (
     "mariadb-server-core", "mariadb-client-core", "mariadb-client", "liburing2", "libnuma1",

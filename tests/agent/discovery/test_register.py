@@ -25,7 +25,7 @@ from tests.cli.processes import COMMAND, environment, read_until, run
 from tests.cluster.harness.programs import paused
 from tests.cluster.processes import children_of, is_running, running_cluster
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

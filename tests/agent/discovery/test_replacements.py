@@ -11,7 +11,7 @@ from tests.agent.discovery.programs import new_address, running
 from tests.cli.processes import COMMAND
 from tests.cluster.processes import running_cluster
 from tests.diagnostics.doctor.fixing import failing, wait_for
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 KINDS = {"+": "put", "-": "delete", "!": "expire"}
 CASES = {  # the lost instances, the events with their seconds, and the number of replaced ones

@@ -13,7 +13,7 @@ from tests.agent.discovery import page
 from tests.agent.discovery.programs import SERVER, Load, Proxy, new_address, running, server_pid
 from tests.cli.processes import COMMAND, run
 from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.system, pytest.mark.long]
 

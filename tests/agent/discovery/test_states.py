@@ -9,7 +9,7 @@ from anchor.client.discovery import manager
 from anchor.conventions.instance_states import parse_record, state_keys
 from tests.cli.in_process import anchor, app, client, endpoint
 from tests.cli.processes import run
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 __all__ = ["anchor", "app", "client", "endpoint"]
 

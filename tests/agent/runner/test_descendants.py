@@ -22,7 +22,7 @@ from anchor.client import Client
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import children_of, is_running, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -16,7 +16,7 @@ from anchor.client import Client
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until
 from tests.cluster.processes import children_of, is_running, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -10,7 +10,7 @@ import pytest
 from tests.api.admin.support import open_backups
 from tests.api.served_store import CHUNK_BYTES
 from tests.api.serving import Client, Server, serving
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.api.admin.support import GET, scrape
-from tests.prometheus import promtool
-from tests.waiting import eventually
+from tests.support.programs.prometheus import promtool
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.api.serving import Client, Server

@@ -29,8 +29,8 @@ from anchor.api.server.application import options
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 from tests.api.http.samples import FIELDS, IN_SESSION, LINES, SESSION
-from tests.scale import scaled
-from tests.seeds import SEED
+from tests.support.plugins.seeds import SEED
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from collections.abc import Callable

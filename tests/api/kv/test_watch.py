@@ -28,7 +28,7 @@ from anchor.replica.errors import Compacted, NoLeader
 from tests.api.server.both_parsers import fast_request
 from tests.api.serving import serving
 from tests.api.users import as_plain_node
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

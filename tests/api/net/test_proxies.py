@@ -12,7 +12,7 @@ import pytest
 from tests.api.admin.support import open_backups
 from tests.api.net.clients import get, put, request
 from tests.api.serving import Client, Server, serving
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

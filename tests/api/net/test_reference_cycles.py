@@ -11,7 +11,7 @@ import pytest
 
 from tests.api.net.clients import get, put, request
 from tests.api.serving import Server, serving
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

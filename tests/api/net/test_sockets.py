@@ -13,8 +13,8 @@ from anchor.settings import MAX_VALUE_BYTES
 from tests.api.admin.support import scrape
 from tests.api.net.clients import get, put, request
 from tests.api.serving import Client, Server, serving
-from tests.stopwatch import Stopwatch
-from tests.waiting import eventually
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

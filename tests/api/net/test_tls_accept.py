@@ -17,8 +17,8 @@ import pytest
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS
 from tests.api.net.clients import client_context, connect
 from tests.api.serving import Server, serving, shut_down_writing
-from tests.debian import require_packages
 from tests.security.pki import create_pki
+from tests.support.programs.debian import require_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -17,8 +17,8 @@ from tests.api.openapi.contract import validate
 from tests.api.openapi.variants import VARIANTS, variant
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
-from tests.scale import scaled
 from tests.security.pki import create_pki
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.system
 

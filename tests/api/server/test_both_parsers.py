@@ -22,7 +22,7 @@ from tests.api.server.both_parsers import (
     with_absolute_target,
     with_te,
 )
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from tests.api.serving import Client, Response, Server

@@ -16,8 +16,8 @@ import pytest
 from anchor.api.server.application import temporary_directory
 from tests.api.serving import SLEEPS, Response, Server, UnforkedServer, serving
 from tests.cluster.processes import wait_until_gone
-from tests.stopwatch import Stopwatch
-from tests.waiting import eventually
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import eventually
 
 GET = b"GET /kv/none HTTP/1.1\r\nHost: h\r\n\r\n"
 SLEEP = b"GET /kv/sleep-%s HTTP/1.1\r\nHost: h\r\n\r\n"

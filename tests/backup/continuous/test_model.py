@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from tests.backup.continuous.model.run import WEIGHTS, run_seed
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 
 pytestmark = pytest.mark.system
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pyrage
 
-from tests.debian import require_packages
+from tests.support.programs.debian import require_packages
 
 if TYPE_CHECKING:
     from pathlib import Path

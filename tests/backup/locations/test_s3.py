@@ -13,7 +13,7 @@ import pytest
 from anchor.backup.locations import LocationError, Problem, open_location, s3_bucket
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.s3_config import S3Config
-from tests.seaweedfs import READER, WRITER, use_environment
+from tests.support.programs.seaweedfs import READER, WRITER, use_environment
 from tests.witness.stores.http_server import serving
 
 

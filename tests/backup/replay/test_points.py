@@ -12,7 +12,7 @@ from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.fsm.mvcc.timeline import Timeline
 from tests.backup.replay.archives import Archived, alter, at, value_at
 from tests.fsm.random_log import KEYS, START_SECONDS, backup_records
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 
 def content(state):

@@ -17,9 +17,9 @@ from anchor.backup.scheduled.listing import list_backups
 from anchor.backup.scheduled.scheduler import BackupScheduler
 from anchor.system import child_process
 from tests.node.snapshots.harness import Member
-from tests.seaweedfs import WRITER
 from tests.storage.builders import opened
-from tests.waiting import run_until
+from tests.support.programs.seaweedfs import WRITER
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

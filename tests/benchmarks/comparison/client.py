@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.golang import build_program
+from tests.support.programs.golang import build_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -25,10 +25,10 @@ from tests.benchmarks.comparison.results import ETCD, OURS
 from tests.benchmarks.harness.stores import ETCD_FLAGS
 from tests.cluster import processes
 from tests.cluster.processes import ServerProcess, children_of, wait_until_gone
-from tests.debian import unpack_packages
 from tests.etcd.servers import EtcdCluster
 from tests.kubernetes.network import NAMESPACES, Network
-from tests.waiting import eventually
+from tests.support.programs.debian import unpack_packages
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -12,7 +12,7 @@ from tests.benchmarks.comparison.clusters import Etcd, running
 from tests.benchmarks.comparison.results import Row, Samples
 from tests.benchmarks.comparison.runs import measure
 from tests.benchmarks.comparison.workloads import ROWS, Workload
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -15,7 +15,7 @@ from tests.benchmarks.comparison import client
 from tests.benchmarks.comparison.clusters import running
 from tests.benchmarks.counts import lockstep
 from tests.benchmarks.counts.member.sitecustomize import START, STOP
-from tests.debian import unpack_packages
+from tests.support.programs.debian import unpack_packages
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

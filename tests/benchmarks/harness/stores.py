@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from tests.benchmarks.harness.cases import KEYS, SMALL_BYTES
 from tests.cluster.processes import Cluster
-from tests.debian import NotFoundError, unpack_packages
 from tests.etcd.servers import EtcdCluster
 from tests.security.pki import create_pki
+from tests.support.programs.debian import NotFoundError, unpack_packages
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.cluster.processes import children_of
-from tests.debian import unpack_packages
+from tests.support.programs.debian import unpack_packages
 
 _UNITS = {"us": 1e-3, "ms": 1.0, "s": 1e3}
 

@@ -22,9 +22,9 @@ from tests.benchmarks.comparison.clusters import Anchor, Etcd, cpu_seconds, runn
 from tests.benchmarks.discovery import registered
 from tests.benchmarks.overload.__main__ import CLIENT_CORE, MEMBER_CORE
 from tests.cluster.processes import command
-from tests.golang import build_program
 from tests.released.versions import sources_of
-from tests.waiting import eventually
+from tests.support.programs.golang import build_program
+from tests.support.waiting import eventually
 
 USER = "hosts"
 STARTS_PER_SECOND = 300  # at most

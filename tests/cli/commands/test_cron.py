@@ -19,7 +19,7 @@ from anchor.client import Client
 from anchor.client.ticks.protocol import Record
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import is_running, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -11,7 +11,7 @@ from anchor.cli.commands.monitor.dashboard import supports_unicode
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, RunCluster, RunDashboard, RunNode, Show, UsageErrors
 from anchor.tui.themes import THEMES
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 from tests.tui.pty_terminal import Terminal
 
 if TYPE_CHECKING:

@@ -16,8 +16,8 @@ from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.harness.programs import paused
 from tests.cluster.processes import Cluster, is_running, running_cluster
-from tests.stopwatch import Stopwatch
-from tests.waiting import eventually
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -12,7 +12,7 @@ from anchor.client import Client
 from tests.cli.processes import ROOT, run
 from tests.cluster.processes import running_cluster
 from tests.etcd.servers import program
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

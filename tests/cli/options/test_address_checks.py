@@ -16,7 +16,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.settings import CredentialFiles, Settings
 from tests.cli.processes import COMMAND, environment
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 NAMESPACE = (
     "unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc",

@@ -21,9 +21,9 @@ import pytest
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.processes import children_of
-from tests.ports import consecutive_ports
+from tests.support.ports import consecutive_ports
+from tests.support.waiting import eventually
 from tests.tui.pty_terminal import Terminal
-from tests.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

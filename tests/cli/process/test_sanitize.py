@@ -12,8 +12,8 @@ import pytest
 from anchor.settings import VERSION
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.processes import NodeProcess
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -24,7 +24,7 @@ from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.cli.serve.local_cluster import node_arguments, not_ready_reason
 from tests.cli.processes import ROOT, environment, read_until
 from tests.cluster.processes import wait_until_gone
-from tests.ports import consecutive_ports
+from tests.support.ports import consecutive_ports
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

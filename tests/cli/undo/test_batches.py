@@ -13,7 +13,7 @@ from anchor.client import Client, Key
 from anchor.fsm import MAX_OPERATIONS
 from tests.cli.undo.keys import at_batch, interrupt, load, newest, state
 from tests.cluster.processes import running_cluster
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.system
 

@@ -18,7 +18,7 @@ from anchor.client import Client, Key
 from tests.cli.processes import COMMAND, environment
 from tests.cli.undo.keys import load, state
 from tests.cluster.processes import running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

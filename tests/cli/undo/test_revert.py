@@ -9,7 +9,7 @@ from anchor.cli.undo.plan import differences, is_skipped
 from anchor.client import Key
 from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
 from tests.client.fakes import Act, FakeNode, json_reply, problem
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -21,8 +21,8 @@ from anchor.client.aio.connection import connect
 from anchor.client.connections import Request, serialize_request
 from anchor.client.framing import MAX_HEAD_BYTES, MAX_LINE_BYTES, Body, take_head
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
-from tests.stopwatch import Stopwatch
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from asyncio import StreamReader, StreamWriter

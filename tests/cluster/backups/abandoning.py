@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from anchor.client import Client
 from tests.cluster.backups.support import endpoints, run_cli
 from tests.cluster.processes import ROOT, NodeProcess, running_cluster
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

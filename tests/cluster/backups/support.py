@@ -7,7 +7,7 @@ import pytest
 from anchor.client import Client, Compacted
 from tests.cluster.processes import ROOT, Cluster, command
 from tests.diagnostics.doctor.fixing import examine
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 
 def archive_of(node):

@@ -19,7 +19,7 @@ from tests.cluster.backups.abandoning import (
 )
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.processes import running_cluster
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 
 @pytest.mark.parametrize("preserve", [save_backup, copy_disk, roll_back])

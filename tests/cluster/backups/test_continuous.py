@@ -14,7 +14,7 @@ from tests.cluster.backups.support import archive_of, await_archived, endpoints,
 from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.writers import Writers
 from tests.cluster.processes import children_of, is_running, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def keys_after_newest_backup(address, identities=()):

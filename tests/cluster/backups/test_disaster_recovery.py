@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.harness.manual_setup import with_ports_of
 from tests.cluster.processes import ROOT, Cluster, command, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

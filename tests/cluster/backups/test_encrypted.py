@@ -13,8 +13,8 @@ from anchor.backup.locations.backups import list_full_backups
 from anchor.testing import Node, ServerError
 from tests.backup.locations.keys import age_program, new_identity
 from tests.cli.processes import run
-from tests.seaweedfs import WRITER, use_environment
-from tests.waiting import eventually
+from tests.support.programs.seaweedfs import WRITER, use_environment
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -13,7 +13,7 @@ from tests.cluster.backups.support import (
     put,
 )
 from tests.cluster.processes import running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

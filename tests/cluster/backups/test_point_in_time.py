@@ -10,7 +10,7 @@ from tests.cli.processes import run
 from tests.cluster.backups.support import await_archived
 from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -10,7 +10,7 @@ from anchor.client import Client
 from tests.cluster.backups.abandoning import copy_disk, save_backup
 from tests.cluster.backups.support import check_watch_fails, endpoints, write
 from tests.cluster.processes import NodeProcess, running_cluster
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

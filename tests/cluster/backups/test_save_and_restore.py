@@ -20,8 +20,8 @@ from anchor.client.ticks.protocol import Record
 from anchor.fsm import decode_value
 from tests.cluster.backups.support import endpoints, run_cli
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
-from tests.ports import free_ports
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from anchor.backup.file_format import BackupReader
 from anchor.backup.scheduled.listing import list_backups
 from tests.cluster.processes import running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests import conda
 from tests.cluster.backups.support import (
     archive_of,
     await_archived,
@@ -17,10 +16,11 @@ from tests.cluster.backups.support import (
     run_cli,
 )
 from tests.cluster.processes import Cluster, running_cluster
-from tests.debian import require_packages
-from tests.ports import free_ports
-from tests.tiers import UNSUPPORTED
-from tests.waiting import eventually
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.ports import free_ports
+from tests.support.programs import conda
+from tests.support.programs.debian import require_packages
+from tests.support.waiting import eventually
 
 
 def put(node, value):

@@ -17,7 +17,7 @@ with patch("os.register_at_fork"):
     from anchor.client import Client, aio
     from anchor.client.core import fork_safety  # noqa: F401 - it may be imported lazily
 
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 
 def in_child(check, fork=os.fork):

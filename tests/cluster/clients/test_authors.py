@@ -20,9 +20,9 @@ from tests.cli.processes import run
 from tests.cluster.harness.all_writes import AllWrites, Caller
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import NodeProcess, bootstrap_single_node, running_cluster
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 LONGEST = "é" * (MAX_MESSAGE_BYTES // 2)
 SECRET = "hunter2"  # noqa: S105 - of a test user

@@ -11,7 +11,7 @@ from anchor.client import Client, InvalidConfig, Unreachable
 from anchor.client.config import fallback, guard
 from anchor.testing import Node
 from tests.client.blocking_adapter import client_kind
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind"]

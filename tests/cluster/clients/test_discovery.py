@@ -26,9 +26,9 @@ from tests.cluster.harness import relay as relays
 from tests.cluster.harness.programs import paused, restarted
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import ROOT, Cluster, running_cluster
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import READY_SECONDS, eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -16,7 +16,7 @@ from tests.cluster.harness.relay import Relay
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import ROOT, running_cluster
 from tests.security.pki import create_pki
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

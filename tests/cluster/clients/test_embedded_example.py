@@ -8,8 +8,8 @@ from contextlib import ExitStack, closing
 
 from tests.cluster.harness.programs import Program
 from tests.cluster.processes import descendants_of, is_running
-from tests.ports import free_ports
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import READY_SECONDS, eventually
 
 
 def request(port, method="GET", path="/", body=None):

@@ -8,7 +8,7 @@ import pytest
 from anchor.client import Client, Compacted, Key
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints, restarted
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 __all__ = ["client_kind", "pytest_generate_tests"]
 

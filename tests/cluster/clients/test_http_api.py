@@ -9,7 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from anchor.settings import MAX_VALUE_BYTES
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import Cluster

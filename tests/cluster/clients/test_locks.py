@@ -14,7 +14,7 @@ from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints, paused
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from anchor.client import Entry

@@ -13,10 +13,10 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from anchor.client import Client
-from tests import conda, debian
 from tests.cluster.processes import ROOT, running_cluster
-from tests.ports import free_ports
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.ports import free_ports
+from tests.support.programs import conda, debian
+from tests.support.waiting import READY_SECONDS, eventually
 
 APP = """
 import json, os, sys, threading

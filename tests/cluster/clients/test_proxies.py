@@ -18,9 +18,15 @@ from anchor.client import Client, ClientError, CommitUnknown, Key, Refused
 from anchor.client.core.responses import is_transient
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.ports import free_ports
-from tests.proxies import FailingProxy, plain_haproxy, plain_nginx, running_haproxy, running_nginx
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs.proxies import (
+    FailingProxy,
+    plain_haproxy,
+    plain_nginx,
+    running_haproxy,
+    running_nginx,
+)
+from tests.support.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

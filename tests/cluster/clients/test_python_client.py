@@ -22,7 +22,7 @@ from anchor.client.download import open_download
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import Program, endpoints, paused, restarted
 from tests.cluster.processes import ROOT
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

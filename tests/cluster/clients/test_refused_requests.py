@@ -12,7 +12,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -14,7 +14,7 @@ from anchor.tui.model.locks import parse_locks
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints
 from tests.etcd.locks.clients import GrpcClient
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

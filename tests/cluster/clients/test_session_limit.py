@@ -12,7 +12,7 @@ from anchor.etcd.errors import EtcdError
 from tests.cluster.backups.support import run_cli
 from tests.cluster.processes import running_cluster
 from tests.etcd.locks.clients import GrpcClient
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 LIMIT = 128  # with a reserve of 16, of which a client may use 2
 

@@ -17,7 +17,7 @@ from anchor.client.ticks import protocol
 from anchor.client.ticks.schedule import to_ms
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.harness.network import Network, unavailable_reason
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, running_fragile_pair
 
 if TYPE_CHECKING:

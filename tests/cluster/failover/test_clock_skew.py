@@ -11,8 +11,8 @@ from tests.cluster.harness.clocks import MAX_SKEW_SECONDS, HostClock
 from tests.cluster.harness.sessions import open_session, sessions
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
-from tests.stopwatch import Stopwatch
-from tests.waiting import eventually
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,8 +15,8 @@ from tests.cluster.harness.counter_client import ClientStats
 from tests.cluster.harness.sessions import open_session, sessions
 from tests.cluster.membership import is_removed
 from tests.cluster.processes import Cluster, NodeProcess, command, running_cluster
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Collection

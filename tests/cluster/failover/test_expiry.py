@@ -12,8 +12,8 @@ import pytest
 from anchor.fsm.apply.context import GRACE_MS
 from tests.cluster.harness.sessions import open_session
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.stopwatch import Stopwatch
-from tests.waiting import eventually
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

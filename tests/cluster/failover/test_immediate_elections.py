@@ -11,7 +11,7 @@ from tests.cluster.processes import Cluster, running_cluster
 from tests.cluster.shims import compile_shim
 from tests.released.running import require_sources
 from tests.released.versions import VERSION_0_7
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def put(node, value):

@@ -10,8 +10,8 @@ import pytest
 
 from tests.cluster.kill import MAX_FAILOVER_SECONDS, check_no_loss, kill_all_once, kill_leader_once
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.stopwatch import Stopwatch
-from tests.waiting import eventually
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.processes import Cluster
 from tests.cluster.shims import compile_shim
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 YEAR_SECONDS = 365 * 86_400
 

@@ -15,9 +15,9 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cache
 from typing import TYPE_CHECKING, Self
 
-from tests.debian import NotFoundError
-from tests.nftables import RulesRejectedError, nft
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.programs.debian import NotFoundError
+from tests.support.programs.nftables import RulesRejectedError, nft
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -4,7 +4,7 @@ import json
 import subprocess
 
 from tests.etcd.servers import LOGIN_TIMEOUT, program
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 ETCDCTL_TIMEOUTS = LOGIN_TIMEOUT, "--command-timeout=30s"
 RECIPE = (

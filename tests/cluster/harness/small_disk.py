@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from tests.tiers import UNSUPPORTED
-from tests.waiting import eventually
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

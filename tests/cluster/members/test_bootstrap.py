@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from anchor.system import failpoints
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,8 +10,8 @@ from tests.cli.processes import run as run_cli
 from tests.cluster.members.support import post
 from tests.cluster.membership import get_json, is_removed, run
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

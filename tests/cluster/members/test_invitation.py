@@ -13,9 +13,9 @@ from tests.cluster.backups.support import await_archived, run_cli
 from tests.cluster.harness.secure import make_secure, running_secure_cluster
 from tests.cluster.members.support import post
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, running_cluster
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

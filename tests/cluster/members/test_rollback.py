@@ -11,7 +11,7 @@ from anchor.node.peer_handler import PeerHandler
 from anchor.transport import LocalMember, Transport
 from tests.cluster.members.support import fails_to_start, post, rolled_back, write
 from tests.cluster.processes import NodeProcess, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client
 from tests.cluster.processes import NodeProcess, running_cluster
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

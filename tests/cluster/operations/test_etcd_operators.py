@@ -20,9 +20,9 @@ from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import NodeProcess, running_cluster
 from tests.etcd.servers import program
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 MODES = [("etcdctl", "tls"), ("json", "plain")]
 if os.environ.get("TEST_ALL_MODES"):

@@ -14,7 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
 from tests.etcd.servers import Stubs
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tests.cluster.processes import NodeProcess, children_of
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 from tests.system.fake_systemd import FakeServiceManager
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.harness.small_disk import MIB, fill, small_disk, status_of
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

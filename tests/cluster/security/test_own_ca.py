@@ -23,7 +23,7 @@ from tests.cluster.harness.manual_setup import shell_blocks, shell_environment, 
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.etcd.servers import program
 from tests.security.ordinary import BOTH, CLIENT, Issued
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

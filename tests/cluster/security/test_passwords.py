@@ -16,7 +16,7 @@ from tests.cli import processes
 from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS, RECIPE, etcdctl, log_in, provision
 from tests.cluster.processes import running_cluster
 from tests.etcd.servers import program
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 def test_auth_enable_closes_every_api_on_every_node_until_auth_disable(tmp_path):

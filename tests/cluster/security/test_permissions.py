@@ -18,8 +18,8 @@ from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.manual_setup import cluster_from_manual
 from tests.cluster.harness.secure import compact_log, new_token, request_as
 from tests.cluster.processes import NodeProcess
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

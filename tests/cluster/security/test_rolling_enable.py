@@ -15,7 +15,7 @@ from tests.cluster.harness.secure import new_token
 from tests.cluster.harness.writers import Writers
 from tests.cluster.processes import running_cluster
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -23,9 +23,9 @@ from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS
 from tests.cluster.harness.secure import compact_log, new_token, request_as, running_secure_cluster
 from tests.cluster.processes import NodeProcess
 from tests.etcd.servers import program
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

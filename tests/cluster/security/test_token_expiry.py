@@ -15,7 +15,7 @@ from tests.cluster.harness.clocks import HostClock
 from tests.cluster.harness.passwords import RECIPE, etcdctl, log_in, provision
 from tests.cluster.processes import Cluster
 from tests.cluster.shims import compile_shim
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 DAY = 86_400
 STALE = {"X-Consistency": "stale"}

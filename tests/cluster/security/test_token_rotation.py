@@ -20,9 +20,9 @@ from anchor.tui.model.watcher import WatchThread
 from tests.cli import processes
 from tests.cluster.harness.secure import make_secure, new_token, running_secure_cluster
 from tests.cluster.processes import NodeProcess
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 
 class Secret:

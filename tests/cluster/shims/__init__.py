@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tiers import UNSUPPORTED, require_system_tier
+from tests.support.plugins.tiers import UNSUPPORTED, require_system_tier
 
 
 def compile_shim(name: str, directory: Path) -> Path:

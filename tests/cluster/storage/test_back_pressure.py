@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.processes import Cluster, bootstrap_single_node
 from tests.cluster.shims import compile_shim
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

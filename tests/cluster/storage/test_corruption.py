@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from anchor.fsm.encoding import records
 from anchor.storage import DataDirectory
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

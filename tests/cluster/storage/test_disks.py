@@ -19,7 +19,7 @@ from tests.cluster.crash import FLAGS, CrashCampaign
 from tests.cluster.harness.small_disk import MIB, fill, mounted, small_disk, status_of
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.cluster.shims import compile_shim
-from tests.waiting import READY_SECONDS, eventually
+from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

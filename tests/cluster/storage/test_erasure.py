@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.processes import NodeProcess, placements, running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, places, write
 from tests.storage.raw_files import files_with
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

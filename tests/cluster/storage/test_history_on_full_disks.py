@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.harness.small_disk import MIB, fill, small_disk, status_of
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.diagnostics.doctor.fixing import wait_for
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

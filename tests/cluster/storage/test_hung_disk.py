@@ -13,7 +13,7 @@ from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.cluster.shims import compile_shim
 from tests.etcd.clients.programs import go_scenario
 from tests.etcd.services.support import LEASE, keep_alive
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

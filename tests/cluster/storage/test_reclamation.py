@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from anchor.node.diskspace.reclaim import MIN_GAIN_BYTES
 from tests.cluster.processes import NodeProcess, running_cluster
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import NodeProcess, running_cluster
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from tests.cluster.processes import Cluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 
 def test_spellings_diffs_and_the_tree_agree_with_simple_models(tabs, cluster):

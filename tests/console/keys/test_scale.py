@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 
 from tests.cluster.processes import running_cluster
 from tests.console.keys.store import go, put, put_all, row, shown_value
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 COUNT = scaled(2000)
 SHAPES = {

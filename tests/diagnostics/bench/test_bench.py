@@ -15,7 +15,7 @@ from tests.cluster.forking import can_fork, fork_with_pipes
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import running_cluster
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -13,7 +13,7 @@ from anchor.cli.parse.actions import RunNode, UsageErrors
 from anchor.cli.parse.parser import parse_command_line
 from tests.cli.processes import run
 from tests.cluster.processes import command
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 EXPECTED = {"tls", "backups"}  # the warnings of a healthy cluster without either
 VARIABLES = {

@@ -16,9 +16,9 @@ from tests.cli.processes import run
 from tests.cluster.harness.secure import make_secure, new_token, request_as
 from tests.cluster.processes import Cluster
 from tests.diagnostics.doctor.fixing import doctor, wait_for
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 MEMBER_FILES = ("status.json", "settings.json", "report.json", "events.json", "metrics.txt")
 

@@ -18,9 +18,9 @@ from tests.diagnostics.doctor.fixing import (
     problems_in,
     wait_for,
 )
-from tests.ports import free_ports
-from tests.scale import scaled
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.scale import scaled
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster.processes import running_cluster
 from tests.diagnostics.doctor.fixing import wait_for
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

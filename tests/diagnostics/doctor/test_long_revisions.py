@@ -14,7 +14,7 @@ from tests.etcd.gateway.lua import ALL_REJECTED, ALL_WORKED, run_apisix
 from tests.etcd.snapshot import databases
 from tests.released.running import require_sources, run_snapshot, run_subcommand, single_node, start
 from tests.released.versions import RELEASED, ROOT
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 pytestmark = pytest.mark.system
 

@@ -23,7 +23,7 @@ from tests.etcd.grpc.raw_client import (
     RawClient,
     frame,
 )
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

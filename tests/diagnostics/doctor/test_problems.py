@@ -32,9 +32,9 @@ from tests.diagnostics.doctor.fixing import (
     problems_in,
     wait_for,
 )
-from tests.ports import free_ports
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

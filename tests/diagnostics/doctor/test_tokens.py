@@ -12,7 +12,7 @@ from tests.cluster.harness.passwords import RECIPE, log_in, provision
 from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.processes import running_cluster
 from tests.diagnostics.doctor.fixing import commands_in, wait_for
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 
 @pytest.mark.system

@@ -20,7 +20,7 @@ from anchor.replica.errors import RequestTimeout
 from anchor.security.permissions import contains_key, intersect_ranges, prefix_range
 from anchor.storage import DataDirectory
 from anchor.storage.file_usage import measure_files
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 HEADER = pack_header_with_revisions(FORMAT_WITH_REVISIONS, 1, 1, 1, 1, 1)
 MANY = {b"%06d/x" % number: b"" for number in range(20_000)}

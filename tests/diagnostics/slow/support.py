@@ -9,7 +9,7 @@ from unittest import mock
 
 from tests.cluster import processes
 from tests.diagnostics.slow import delayed_apply
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 THRESHOLD_MS = 50
 DELAY_MS = 150

@@ -21,7 +21,7 @@ from anchor.node.recorders.slow_requests import (
 )
 from anchor.node.recorders.timing import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 
 class Node:

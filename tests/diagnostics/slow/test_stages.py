@@ -28,7 +28,7 @@ from tests.diagnostics.slow.support import (
 )
 from tests.etcd.grpc.raw_client import frame
 from tests.soak.etcd.connections import GrpcConnection, JsonConnection
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -15,7 +15,7 @@ from anchor.node.recorders.load_meter import Access, range_access
 from anchor.node.watch.fan_out import WatchHub
 from anchor.security.permissions import prefix_range, single_key_range
 from tests.fsm.stores import DictStore
-from tests.scale import scaled
+from tests.support.scale import scaled
 
 CLIENT = "10.0.0.1", "", "http"
 EVERYTHING = Selection()

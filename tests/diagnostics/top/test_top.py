@@ -14,10 +14,10 @@ from anchor.etcd import etcd_pb2 as pb
 from tests.cli.processes import run
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import running_cluster
-from tests.scale import scaled
 from tests.security.pki import create_pki
+from tests.support.scale import scaled
+from tests.support.waiting import eventually
 from tests.tui.pty_terminal import Terminal
-from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.etcd.servers import program
-from tests.golang import build_program
+from tests.support.programs.golang import build_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,7 +15,7 @@ from anchor.client import Client, Locked, Refused
 from tests.cluster.processes import running_cluster
 from tests.etcd.clients.programs import read_line, running_etcdctl
 from tests.etcd.servers import program, running_anchor, running_etcd
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

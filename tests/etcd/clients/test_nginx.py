@@ -12,9 +12,9 @@ import pytest
 from tests.cluster.processes import Cluster
 from tests.etcd.clients.programs import read_line, running_etcdctl
 from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
-from tests.ports import free_ports
-from tests.proxies import running_nginx
 from tests.security.pki import create_pki
+from tests.support.ports import free_ports
+from tests.support.programs.proxies import running_nginx
 
 pytestmark = pytest.mark.system
 

@@ -14,7 +14,7 @@ from tests.etcd.logins import (
     node_with_clock,
 )
 from tests.etcd.servers import running_anchor, running_etcd
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -12,7 +12,7 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs, program, running_anchor, running_etcd
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -17,7 +17,7 @@ from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from anchor.etcd.lock_pb2 import LockRequest
 from tests.cluster.processes import ROOT
 from tests.etcd.servers import running_anchor, running_etcd
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

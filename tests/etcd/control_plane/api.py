@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

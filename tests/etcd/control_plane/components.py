@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Self
 
 from tests.etcd.control_plane.api import Api, ApiError
 from tests.etcd.control_plane.kubeadm import program
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command
 from tests.etcd import servers
 from tests.etcd.control_plane.kubeadm import create_certificates
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import yaml
 
-from tests.conda import require_package
+from tests.support.programs.conda import require_package
 
 if TYPE_CHECKING:
     from pathlib import Path

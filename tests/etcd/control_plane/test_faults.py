@@ -23,7 +23,7 @@ from tests.etcd.control_plane.storage_log import (
     without_overload,
 )
 from tests.etcd.control_plane.workload import Workload, wait_for_progress
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

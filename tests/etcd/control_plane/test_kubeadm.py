@@ -22,7 +22,7 @@ from tests.etcd import servers
 from tests.etcd.control_plane import kubeadm
 from tests.etcd.control_plane.hosts import Hosts
 from tests.packaging.containers import OFFLINE
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
 
 
 def test_kubeadm_accepts_the_version_of_anchor_but_not_of_an_old_etcd(tmp_path: Path) -> None:

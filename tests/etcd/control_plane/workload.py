@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Self
 from tests.etcd.control_plane import lists
 from tests.etcd.control_plane.api import ApiError, name_of, revision_of
 from tests.etcd.control_plane.history import ADDED, DELETED, MODIFIED, Change, History, Segment
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -4,7 +4,7 @@ import json
 import subprocess
 from pathlib import Path
 
-from tests.debian import require_packages
+from tests.support.programs.debian import require_packages
 
 ALL_WORKED = {"seen": 10, "swapped": 10}
 ALL_REJECTED = {"missed with 400": 10, "not swapped with 400": 10}

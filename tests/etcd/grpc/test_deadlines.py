@@ -26,7 +26,7 @@ from tests.etcd.grpc.raw_client import (
     frame,
     message,
 )
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 
 def head(stream_id, extra=()):

@@ -35,7 +35,7 @@ from tests.etcd.grpc.raw_client import (
 )
 from tests.etcd.grpc.slow_clients import MIB, Client
 from tests.http2.messages import with_prefix
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

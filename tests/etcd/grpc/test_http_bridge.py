@@ -15,7 +15,7 @@ from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.etcd.grpc.http2_client import Http2Client
 from tests.etcd.grpc.raw_client import RANGE, message
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -35,7 +35,7 @@ from tests.etcd.grpc.raw_client import (
     frame,
     message,
 )
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,7 +9,7 @@ import gevent
 from anchor.etcd.grpc.writer import CONNECTION_RESPONSE_BYTES
 from tests.etcd.grpc.raw_client import SETTINGS, frame
 from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 
 def test_calls_beyond_the_budget_of_their_connection_hold_no_chunk() -> None:

@@ -15,7 +15,7 @@ from tests.api.serving import SLEEPS, serving
 from tests.etcd.grpc.calls import call, connected, get
 from tests.etcd.grpc.fake_server import DONE, KILLED, FakeGrpcServer
 from tests.etcd.grpc.raw_client import RANGE
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -21,7 +21,7 @@ from tests.etcd.grpc.raw_client import (
     message,
 )
 from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

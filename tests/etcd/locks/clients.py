@@ -10,7 +10,7 @@ from anchor.etcd import election_pb2, etcd_pb2, lock_pb2
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.methods import METHODS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 SECONDS = 60
 _GRPC_PATHS = {method.name: path for path, method in METHODS.items()}

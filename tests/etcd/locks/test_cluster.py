@@ -10,7 +10,7 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.services.locks import MAX_WAITING_BYTES
 from tests.cluster.processes import running_cluster
 from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

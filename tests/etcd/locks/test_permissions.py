@@ -14,7 +14,7 @@ from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
 from tests.etcd.nodes import TIMEOUT_SECONDS
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 APP = (prefix_range(b"app/"),)
 

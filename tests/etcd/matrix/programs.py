@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests import conda, debian, golang, pypi
+from tests.support.programs import conda, debian, golang, pypi
 
 DRIVERS = Path(__file__).parent / "drivers"
 JAVA_PACKAGES = "libgrpc-java", "libguava-java", "libnetty-java", "libperfmark-java"

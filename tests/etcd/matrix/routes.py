@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from tests.ports import free_ports
-from tests.proxies import running_haproxy_3, running_nginx
+from tests.support.ports import free_ports
+from tests.support.programs.proxies import running_haproxy_3, running_nginx
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -16,7 +16,7 @@ from tests.etcd.matrix.client import Call, Client, results
 from tests.etcd.matrix.programs import COMMANDS
 from tests.etcd.matrix.routes import ROUTES, running_route
 from tests.etcd.servers import Stubs, running_etcd
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

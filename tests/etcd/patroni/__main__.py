@@ -10,10 +10,10 @@ from pathlib import Path
 from statistics import median
 
 from tests.benchmarks.harness.stores import Anchor, Etcd, Store
-from tests.debian import NotFoundError
 from tests.etcd.patroni.programs import Programs
 from tests.etcd.patroni.rounds import Round, running_databases
 from tests.etcd.patroni.two_hosts import FAILURES, roles_of_round, running_hosts
+from tests.support.programs.debian import NotFoundError
 
 
 def main() -> int:

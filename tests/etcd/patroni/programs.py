@@ -6,8 +6,8 @@ import os
 import subprocess
 from typing import IO, TYPE_CHECKING
 
-from tests import pypi
-from tests.debian import unpack_packages
+from tests.support.programs import pypi
+from tests.support.programs.debian import unpack_packages
 
 if TYPE_CHECKING:
     from pathlib import Path

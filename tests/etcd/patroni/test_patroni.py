@@ -8,11 +8,11 @@ import pytest
 
 from tests.benchmarks.harness.stores import Anchor
 from tests.cluster.harness.network import unavailable_reason
-from tests.debian import require_packages
 from tests.etcd.patroni.programs import POSTGRESQL, Programs
 from tests.etcd.patroni.rounds import running_databases
 from tests.etcd.patroni.rows import Row, find_violations
 from tests.etcd.patroni.two_hosts import Roles, running_hosts
+from tests.support.programs.debian import require_packages
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -17,7 +17,7 @@ from tests.etcd.patroni.rows import Writer, find_two_primaries
 from tests.soak.faults.host import admin_request
 from tests.soak.witness.pair import Pair
 from tests.soak.witness.scenarios import accepts_write
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,7 +15,7 @@ from anchor.replica.errors import NoLeader, Overloaded
 from anchor.settings import MAX_KEY_BYTES
 from tests.api.users import as_plain_node
 from tests.etcd.nodes import TIMEOUT_SECONDS
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from anchor.etcd.service import EtcdService

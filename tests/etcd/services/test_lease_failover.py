@@ -12,7 +12,7 @@ from anchor.etcd.errors import Code, EtcdError
 from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs
 from tests.etcd.services.support import LEASE, keep_alive
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -12,7 +12,7 @@ from anchor.node.reads import scanner, snapshot
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 ORDERS = pb.RangeRequest.NONE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND
 FIELDS = {pb.RangeRequest.KEY: "key", pb.RangeRequest.CREATE: "create_revision"}

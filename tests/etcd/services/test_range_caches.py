@@ -23,7 +23,7 @@ from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 CREATE, ASCEND, DESCEND = pb.RangeRequest.CREATE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND
 WHOLE = {"key": b"c/", "range_end": b"c0"}

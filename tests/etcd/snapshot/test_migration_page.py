@@ -19,8 +19,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from tests.cluster.processes import ROOT, Cluster, command, running_cluster
 from tests.etcd.servers import EtcdCluster, Stubs, program, running_etcd
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

@@ -16,7 +16,7 @@ from tests.cluster.harness.secure import make_secure, new_token, request_as, run
 from tests.cluster.processes import Cluster, command
 from tests.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
 from tests.security.pki import create_pki
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 

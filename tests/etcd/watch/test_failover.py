@@ -14,7 +14,7 @@ from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import running_cluster
 from tests.etcd.compatibility.clients import EtcdClient
 from tests.etcd.servers import Stubs, program
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -28,7 +28,7 @@ from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, RawCli
 from tests.etcd.servers import Stubs
 from tests.etcd.watch.client import events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -15,7 +15,7 @@ from anchor.etcd.services.watch import WatchService
 from anchor.node.watch import fan_out, unsynced
 from tests.etcd.watch.client import WatchClient, events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 
 if TYPE_CHECKING:
     from anchor.etcd import etcd_pb2 as pb

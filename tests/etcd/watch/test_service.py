@@ -26,7 +26,7 @@ from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader, Stopping
 from tests.etcd.watch.client import ended_by, events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

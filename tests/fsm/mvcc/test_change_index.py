@@ -10,7 +10,7 @@ from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.write_buffer import WriteBuffer
 from tests.fsm.mvcc.support import Member
 from tests.fsm.stores import DictStore
-from tests.work import executed_lines
+from tests.support.work import executed_lines
 
 READS = {
     "key": lambda machine, revision: machine.record_as_of(b"hot", revision),

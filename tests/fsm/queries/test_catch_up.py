@@ -22,8 +22,8 @@ from anchor.fsm.queries.source import HistorySource, LongSearchError
 from anchor.security.permissions import contains_key, prefix_range, single_key_range
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.queries.histories import ALL, KEYS, History, random_command, random_ranges
-from tests.scale import scaled
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 
 class Watcher:

@@ -33,8 +33,8 @@ from tests.fsm.queries.histories import (
 )
 from tests.fsm.separation import misplaced_bodies
 from tests.fsm.stores import stamp_of
-from tests.scale import scaled
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.system
 

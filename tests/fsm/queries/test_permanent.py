@@ -35,8 +35,8 @@ from tests.fsm.queries.histories import (
     read_all,
     run_one,
 )
-from tests.scale import scaled
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 TTL = Lifetime(60_000)
 APP = (prefix_range(b"app/"),)

@@ -15,7 +15,7 @@ from unittest import mock
 from anchor.transport import codec
 from tests.cluster.processes import Cluster, running_cluster
 from tests.fuzzing.support.recording_node import VARIABLE
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

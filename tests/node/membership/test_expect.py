@@ -28,8 +28,8 @@ from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
-from tests.scale import scaled
 from tests.storage.log.memory_log import MemoryLog
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from pathlib import Path

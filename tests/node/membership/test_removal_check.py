@@ -19,7 +19,7 @@ from anchor.node.membership.remove import (
 )
 from anchor.raft import Configuration, Member
 from anchor.transport import Identification, JoinRequest, Unreachable, codec
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 N3 = Member("n3", "n3:1", incarnation=3)
 

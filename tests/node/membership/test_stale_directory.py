@@ -24,7 +24,7 @@ from anchor.settings import Settings
 from anchor.storage import DataDirectory, StorageError
 from anchor.transport import Identification, Unreachable
 from tests.storage.builders import entries
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

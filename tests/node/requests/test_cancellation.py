@@ -14,7 +14,7 @@ from anchor.node.requests import cancellation
 from anchor.node.requests.request import Read, Txn, Write, wait_for
 from anchor.replica.errors import CommitUnknown, Rejection, RequestTimeout
 from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 GONE = SimpleNamespace(has_cancelled=lambda **_: True)
 HALF_CLOSED = SimpleNamespace(has_cancelled=lambda others_wait: others_wait)

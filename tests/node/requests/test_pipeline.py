@@ -24,7 +24,7 @@ from anchor.replica.errors import (
     Stopping,
 )
 from tests.etcd.nodes import running_node
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,7 +10,7 @@ from anchor.node.events import Events
 from anchor.node.snapshots.snapshots import SnapshotManager, Thresholds
 from tests.storage.builders import configuration
 from tests.storage.snapshots.support import grow
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -19,7 +19,7 @@ from tests.node.snapshots.harness import Member
 from tests.storage.builders import opened
 from tests.storage.snapshots.support import copy_snapshot as copied
 from tests.storage.snapshots.support import grow
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

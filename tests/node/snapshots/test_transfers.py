@@ -45,7 +45,7 @@ from anchor.transport import (
 )
 from tests.storage.builders import configuration, opened
 from tests.storage.snapshots.support import CrashRecorder, grow, join
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

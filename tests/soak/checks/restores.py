@@ -14,7 +14,7 @@ from anchor.storage import DataDirectory
 from anchor.storage.state.view import StateView
 from tests.cli.processes import run
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

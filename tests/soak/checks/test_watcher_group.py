@@ -15,7 +15,7 @@ from tests.linearizability import Kind, Operation, Outcome
 from tests.soak.checks.watch_log import RevisionEvents, Scope, WatchLog, check_events
 from tests.soak.checks.watcher_group import WatcherGroup
 from tests.soak.workloads.watchers import Behavior, Watcher
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

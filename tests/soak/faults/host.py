@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.harness.clocks import MAX_SKEW_SECONDS
 from tests.cluster.harness.loop_disk import fill
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

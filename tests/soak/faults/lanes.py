@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from tests.soak.faults.victims import FaultContext
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

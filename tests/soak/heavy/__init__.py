@@ -25,5 +25,5 @@ Listings must match the acknowledged writes, and the history of each round must 
 
 On a busy machine the checks stay sound in three ways: the nodes run at a higher priority, stalls
 are measured in CPU time less pauses of the machine (:mod:`.pauses`), and delays
-are measured with :mod:`tests.stopwatch`.
+are measured with :mod:`tests.support.stopwatch`.
 """

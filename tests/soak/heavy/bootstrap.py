@@ -10,8 +10,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.stopwatch import Stopwatch
-from tests.waiting import POLL_SECONDS
+from tests.support.stopwatch import Stopwatch
+from tests.support.waiting import POLL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

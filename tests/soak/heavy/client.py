@@ -9,8 +9,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from tests.golang import build_program
-from tests.priority import prioritize
+from tests.support.priority import prioritize
+from tests.support.programs.golang import build_program
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

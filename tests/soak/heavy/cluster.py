@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.storage.disk_space import LARGE_BYTES
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import command
-from tests.priority import prioritize
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
-from tests.waiting import eventually
+from tests.support.priority import prioritize
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from tests.soak.heavy.cluster import HeavyHosts
     from tests.soak.heavy.dataset import Dataset
     from tests.soak.hosts import Host
-    from tests.stopwatch import Stopwatch
+    from tests.support.stopwatch import Stopwatch
 
 
 @dataclass

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tests.soak.heavy.checks import Impact
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     import random

@@ -17,7 +17,7 @@ from tests.cluster.processes import RESPONSE_SECONDS
 from tests.soak.heavy.bystanders import LEASE_TTL_SECONDS, Lease
 from tests.soak.heavy.client import APIS
 from tests.soak.heavy.watchers import Watchers
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,7 +15,7 @@ from tests.soak.heavy.client import HeavyClient
 from tests.soak.heavy.cluster import HISTORY_BYTES
 from tests.soak.heavy.leaker import HOLD_SECONDS, PREFIX, Leaker, limit_use, serve_newcomers
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     import http.client

@@ -22,7 +22,7 @@ from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.history import Recorders
 from tests.soak.heavy.monitor import Peaks
 from tests.soak.heavy.steps import FILL, STEPS, Step
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cluster.harness.loop_disk import unavailable_reason
-from tests.golang import build_program
 from tests.soak.heavy.client import SOURCE
 from tests.soak.heavy.cluster import HeavyHosts, Variant
 from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Monitor
 from tests.soak.heavy.rounds import Round
+from tests.support.programs.golang import build_program
 
 if TYPE_CHECKING:
     from pathlib import Path

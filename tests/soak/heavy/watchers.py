@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from tests.soak.heavy.checks import check_requests, check_watcher
-from tests.waiting import POLL_SECONDS
+from tests.support.waiting import POLL_SECONDS
 
 if TYPE_CHECKING:
     from tests.soak.heavy.client import Job

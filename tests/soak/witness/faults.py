@@ -12,7 +12,7 @@ from tests.soak.faults.catalog import Fault, Kind, possible_lanes
 from tests.soak.faults.victims import all_nodes, any_node, leader
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.witness.storages import Server
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -20,7 +20,7 @@ from tests.soak.faults.victims import all_nodes, any_node, leader
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.rounds import OTHERS
 from tests.soak.witness import faults
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     import random

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from tests.soak.checks.fencing import check_locks, check_progress
 from tests.soak.workloads.fenced_resource import Resource
-from tests.waiting import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     import signal

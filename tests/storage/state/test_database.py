@@ -17,9 +17,9 @@ from anchor.storage import CorruptionError, RocksState, StorageError, rocksdb_fi
 from anchor.storage.state import database
 from anchor.system import cgroup_limits
 from tests.fsm.entries import command, entry_of, put
-from tests.scale import scaled
 from tests.storage.builders import copy_at_rest, table_linker
-from tests.waiting import eventually
+from tests.support.scale import scaled
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -8,8 +8,8 @@ from anchor.http2.grpc_framing import Status
 from anchor.transport.outbox import Outbox
 from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import Method, ServerCall
+from tests.support.waiting import run_until
 from tests.transport.grpcio import FAIL, MANY, ONE
-from tests.waiting import run_until
 
 LIMIT = 4 << 20
 

@@ -14,7 +14,7 @@ from anchor.transport.outbox import Outbox
 from anchor.transport.rpc.client import ClientCall, Connector
 from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import RpcServer
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.transport.grpcio import MANY, ONE
 from tests.transport.rpc.support import LIMIT, echo_methods, soon
 

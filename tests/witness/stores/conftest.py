@@ -13,9 +13,9 @@ import pytest
 from anchor.node.witness.stores.store import open_store
 from anchor.security import pki_directory
 from anchor.security.witness_location import WitnessCredentials
-from tests import minio, seaweedfs
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.cluster.processes import running_cluster
+from tests.support.programs import minio, seaweedfs
 from tests.witness.stores.http_server import serving
 from tests.witness.stores.support import PATIENT_SECONDS
 

@@ -14,7 +14,7 @@ from anchor.node.witness.stores import cleaner, directory
 from anchor.node.witness.stores.directory import RECORD_DIRECTORY, DirectoryBackend
 from anchor.node.witness.stores.probing import probe_backend
 from anchor.system import fsync
-from tests.waiting import READY_SECONDS
+from tests.support.waiting import READY_SECONDS
 
 
 class DeadHost:

@@ -8,7 +8,7 @@ import pytest
 
 from anchor.backup.locations import open_location
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES
-from tests.scale import scaled
+from tests.support.scale import scaled
 from tests.witness.stores.support import backend
 
 pytestmark = pytest.mark.system

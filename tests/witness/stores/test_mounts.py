@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from anchor.node.witness.stores.interface import WitnessError
-from tests import debian
 from tests.cluster.processes import ROOT
-from tests.scale import scaled
-from tests.tiers import UNSUPPORTED
-from tests.waiting import eventually
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.programs import debian
+from tests.support.scale import scaled
+from tests.support.waiting import eventually
 from tests.witness.stores.support import backend
 
 pytestmark = pytest.mark.system

@@ -10,7 +10,7 @@ import pytest
 from anchor.node.witness.stores.directory import DirectoryBackend
 from anchor.node.witness.stores.interface import UnsafeStorageError, WitnessError
 from anchor.node.witness.stores.probing import probe_backend
-from tests.seaweedfs import WRITER, use_environment
+from tests.support.programs.seaweedfs import WRITER, use_environment
 from tests.witness.stores.http_server import FaultyS3
 from tests.witness.stores.support import backend
 

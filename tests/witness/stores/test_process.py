@@ -13,7 +13,7 @@ import pytest
 from anchor.node.witness.stores.interface import WitnessError
 from anchor.node.witness.stores.store import MAX_BLOCKED_PROCESSES
 from tests.cluster.processes import is_running
-from tests.waiting import run_until
+from tests.support.waiting import run_until
 
 pytestmark = pytest.mark.system
 

@@ -8,7 +8,7 @@ import pytest
 
 from anchor.backup.locations import s3_bucket
 from anchor.node.witness.stores.interface import WitnessError
-from tests.seaweedfs import READER, WRITER, use_environment
+from tests.support.programs.seaweedfs import READER, WRITER, use_environment
 from tests.witness.stores.support import backend
 
 

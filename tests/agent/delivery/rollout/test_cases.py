@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from tests.agent.delivery.rollout.simulation import World
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 
 
 @pytest.fixture(params=range(2))

@@ -6,7 +6,7 @@ import pytest
 
 from anchor.conventions.rollouts import DIED, host_states, state_of
 from tests.agent.delivery.rollout.simulation import World, is_bad
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 
 
 class Episode:

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from tests.agent.delivery.rollout.simulation import World
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 
 SEEDS = [
     pytest.param(FIRST_SEED + each, marks=[pytest.mark.extended] if each >= 6 else [])

@@ -6,7 +6,7 @@ import pytest
 
 from anchor.agent.delivery.probation import PROBATION_SECONDS
 from tests.agent.delivery.rollout.simulation import World
-from tests.seeds import FIRST_SEED
+from tests.support.plugins.seeds import FIRST_SEED
 
 
 @pytest.fixture(params=range(FIRST_SEED, FIRST_SEED + 2))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 PURE_PACKAGES = ("raft", "fsm")
 _UNTRACED = {"test_simulation.py"}  # random runs, which tracing makes three times slower
-_TESTS = Path(__file__).parent
+_TESTS = Path(__file__).parents[2]
 
 
 def is_traced(path: Path) -> bool:

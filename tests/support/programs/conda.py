@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests import tiers
-from tests.debian import locked
+from tests.support.plugins import tiers
+from tests.support.programs.debian import locked
 
-CACHE = Path(__file__).parent.parent / ".cache" / "conda"
+CACHE = Path(__file__).parents[3] / ".cache" / "conda"
 
 
 def require_package(specification: str, *others: str, platform: str = "") -> Path:

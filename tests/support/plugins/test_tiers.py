@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.tiers import TIERS
+from tests.support.plugins.tiers import TIERS
 
 pytestmark = pytest.mark.system
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[3]
 FILES = {
     "pytest.ini": "[pytest]\nmarkers = system\n  extended",
     "tests/test_mixed.py": """
 import subprocess, pytest
-from tests import tiers
+from tests.support.plugins import tiers
 def test_plain(): pass
 @pytest.mark.system
 def test_marked(): tiers.require_system_tier("a compiler")
@@ -52,7 +52,15 @@ def run_suite(tmp_path):
     def run(*arguments, **variables):
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST", "CI"))}
         environment |= variables | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)}
-        command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.tiers", *arguments]
+        command = [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-v",
+            "-p",
+            "tests.support.plugins.tiers",
+            *arguments,
+        ]
         result = subprocess.run(
             command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
         )

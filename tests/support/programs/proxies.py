@@ -8,9 +8,9 @@ import time
 from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.debian import require_packages
-from tests.ports import free_ports
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs.debian import require_packages
+from tests.support.waiting import eventually
 
 NGINX = """
 daemon off;

@@ -1,4 +1,4 @@
-"""``python -m tests.prefetch``: fetches the larger programs of the system tests.
+"""``python -m tests.support.programs.prefetch``: fetches the larger programs of the system tests.
 
 ``.ci/run`` does this beside the default tier, so that no system test waits for a download. A
 failure is left to the test that needs the program.
@@ -11,7 +11,6 @@ from functools import partial
 
 import pytest
 
-from tests import minio, pypi, seaweedfs
 from tests.backup.locations.keys import age_program
 from tests.console import chromium
 from tests.etcd import servers
@@ -20,6 +19,7 @@ from tests.etcd.control_plane import kubeadm
 from tests.etcd.gateway.lua import unpack_lua
 from tests.kubernetes.programs import helm
 from tests.packaging import bare_host, interpreters
+from tests.support.programs import minio, pypi, seaweedfs
 
 STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.order import long_tests_first
+from tests.support.plugins.order import long_tests_first
 
 
 def test_each_worker_starts_with_its_share_of_the_long_tests() -> None:

@@ -15,9 +15,9 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.debian import locked, require_packages
+from tests.support.programs.debian import locked, require_packages
 
-CACHE = Path(__file__).parent.parent / ".cache" / "go"
+CACHE = Path(__file__).parents[3] / ".cache" / "go"
 
 # The dependencies of etcd's client. Its source package also depends on a hundred packages that only
 # the server needs.

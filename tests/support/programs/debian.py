@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests import tiers
+from tests.support.plugins import tiers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-CACHE = Path(__file__).parent.parent / ".cache" / "debian"
+CACHE = Path(__file__).parents[3] / ".cache" / "debian"
 # The C library must match the machine's loader. The others are 170 MB of graphics drivers.
 _OMITTED_LIBRARIES = {"libc6", "libgl1-mesa-dri", "libllvm15", "libllvm19", "libz3-4"}
 

@@ -9,7 +9,7 @@ import pytest
 
 pytestmark = pytest.mark.system
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[3]
 SUITE = """
 import random
 from hypothesis import given, strategies
@@ -27,7 +27,7 @@ def cases(directory, literal, **variables):
     (directory / "product.py").write_text(f"LIMIT = {literal}")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST", "TEST_"))}
     environment |= variables | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)}
-    command = [sys.executable, "-m", "pytest", "-s", "-p", "tests.seeds"]
+    command = [sys.executable, "-m", "pytest", "-s", "-p", "tests.support.plugins.seeds"]
     output = subprocess.check_output(command, cwd=directory, env=environment, text=True)
     lines = output.splitlines()
     return [

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from functools import cache
 
-from tests.debian import unpack_packages
+from tests.support.programs.debian import unpack_packages
 
 # nftables and its libraries, for a machine on which it is not installed.
 PACKAGES = (
@@ -23,7 +23,7 @@ class RulesRejectedError(RuntimeError):
 def nft(command: str) -> str:
     """Run nftables commands atomically and return their output.
 
-    Raises :exc:`RulesRejectedError`, or :exc:`tests.debian.NotFoundError` if nftables is
+    Raises :exc:`RulesRejectedError`, or :exc:`tests.support.programs.debian.NotFoundError` if nftables is
     unavailable.
     """
     program, environment = find_nft()

@@ -6,9 +6,9 @@ import hashlib
 from pathlib import Path
 
 from build_zipapp import LOCKS, create_environment, install
-from tests.debian import locked
+from tests.support.programs.debian import locked
 
-CACHE = Path(__file__).parent.parent / ".cache"
+CACHE = Path(__file__).parents[3] / ".cache"
 
 
 def environment(lock: str, *, with_build_tools: bool = False) -> Path:

@@ -9,13 +9,13 @@ import sys
 
 import pytest
 
-from tests.ports import HTTP_PORT_OFFSET, Ports, free_ports
+from tests.support.ports import HTTP_PORT_OFFSET, Ports, free_ports
 
 pytestmark = pytest.mark.system
 
 ALLOCATE_PORTS = """
 import json, sys
-from tests.ports import free_ports
+from tests.support.ports import free_ports
 print(json.dumps([port for _ in range(60) for port in free_ports(6)]), flush=True)
 sys.stdin.read()
 """

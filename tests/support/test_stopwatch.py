@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 
 pytestmark = pytest.mark.system
 
 STOPPED = """
 import os, signal
-from tests.stopwatch import Stopwatch
+from tests.support.stopwatch import Stopwatch
 with Stopwatch() as watch:
     os.kill(os.getpid(), signal.SIGSTOP)
 print(watch.seconds)
@@ -35,7 +35,7 @@ def test_the_stopwatch_counts_at_most_the_elapsed_time() -> None:
 
 def test_time_in_a_stopped_process_is_not_counted() -> None:
     with subprocess.Popen(
-        [sys.executable, "-c", STOPPED], cwd=Path(__file__).parent.parent, stdout=subprocess.PIPE
+        [sys.executable, "-c", STOPPED], cwd=Path(__file__).parents[2], stdout=subprocess.PIPE
     ) as process:
         os.waitpid(process.pid, os.WUNTRACED)
         time.sleep(STOPPED_SECONDS)

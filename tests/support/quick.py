@@ -21,7 +21,7 @@ TESTS = (
     "tests/test_architecture.py",
     "tests/test_version.py",
 )
-_ROOT = Path(__file__).resolve().parent.parent
+_ROOT = Path(__file__).resolve().parents[2]
 
 
 def run_checks(python: Path, *pytest_arguments: str) -> int:

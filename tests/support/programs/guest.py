@@ -29,9 +29,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests import debian
 from tests.packaging.image import PYTHON, SUITES
-from tests.tiers import UNSUPPORTED
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.programs import debian
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 import pytest
 
-from tests.seaweedfs import WRITER, use_environment
+from tests.support.programs.seaweedfs import WRITER, use_environment
 from tests.witness.stores.http_server import serving
 
 # With these, every second attempt to write fails with this error.

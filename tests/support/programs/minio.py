@@ -1,7 +1,7 @@
 """Runs MinIO on loopback: a real S3 server whose conditional writes are atomic.
 
 Those of SeaweedFS 4.09 are not, so a witness refuses it. The bucket and the writer's credentials
-are those of ``tests/seaweedfs.py``.
+are those of ``tests/support/programs/seaweedfs.py``.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 from typing import TYPE_CHECKING
 
-from tests import conda
-from tests.ports import free_ports
-from tests.seaweedfs import BUCKET, WRITER
-from tests.waiting import eventually
+from tests.support.ports import free_ports
+from tests.support.programs import conda
+from tests.support.programs.seaweedfs import BUCKET, WRITER
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests import debian
+from tests.support.programs import debian
 
 pytestmark = pytest.mark.system
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.debian import require_packages
+from tests.support.programs.debian import require_packages
 
 
 def promtool() -> str:

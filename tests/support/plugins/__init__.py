@@ -1,0 +1,1 @@
+"""The pytest plugins that select, order, seed and report the tests."""
