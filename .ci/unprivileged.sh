@@ -9,7 +9,7 @@ install_packages() { # the packages from curl on are for the system tests
         [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] ||
             missing+=("$package")
     done
-    # tests/support/programs/debian.py finds the Debian mirror in the package lists, which only root can fetch.
+    # The tests find the Debian mirror in the package lists, which only root can fetch.
     if [ ${#missing[@]} -gt 0 ] || [ -z "$(apt-get indextargets)" ]; then
         apt-get -q update
     fi

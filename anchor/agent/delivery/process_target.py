@@ -1,8 +1,8 @@
 """The target of ``exec --restart``: a command that is restarted when its variables change.
 
 ``exec`` exits with its command, and a service manager starts it again. It first reports a crash
-to the cache and the rollout (:mod:`anchor.agent.delivery.probation`). It outlives a command that fails
-at the start only while it has other variables to try: the newest, or those of the cache.
+to the cache and the rollout (:mod:`anchor.agent.delivery.probation`). It outlives a command that
+fails at the start only while it has other variables to try: the newest, or those of the cache.
 """
 
 from __future__ import annotations

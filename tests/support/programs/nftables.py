@@ -23,8 +23,8 @@ class RulesRejectedError(RuntimeError):
 def nft(command: str) -> str:
     """Run nftables commands atomically and return their output.
 
-    Raises :exc:`RulesRejectedError`, or :exc:`tests.support.programs.debian.NotFoundError` if nftables is
-    unavailable.
+    Raises :exc:`RulesRejectedError`, or :exc:`tests.support.programs.debian.NotFoundError` if
+    nftables is unavailable.
     """
     program, environment = find_nft()
     result = subprocess.run(

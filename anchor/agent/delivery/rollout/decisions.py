@@ -17,8 +17,8 @@ or *rejected* while the failure of an attempt is on record.
    version, that may be what broke it, so the failure stays. It tries once more when it is well.
 6. A new template or command is a new attempt of that host. Its failure does not reject the keys,
    and only stops hosts that would replace their content with the same.
-7. :mod:`anchor.agent.delivery.probation` decides about a crash after a turn. A suspect change *pauses*
-   the turns, and a blamed one is a failure until its retry is due.
+7. :mod:`anchor.agent.delivery.probation` decides about a crash after a turn. A suspect change
+   *pauses* the turns, and a blamed one is a failure until its retry is due.
 8. An ``exec`` that cannot start with the last good version alternates between it and the newest.
    If the newest then works, the failures of hosts that are gone are deleted, as its own would be.
 """

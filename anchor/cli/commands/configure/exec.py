@@ -1,7 +1,8 @@
 """The ``exec`` subcommand, which runs a command with keys as its environment variables.
 
 Without ``--restart``, the command replaces this process, and so has its signals, terminal and exit
-code. That is safe as PID 1, where a small init has been forked off (:mod:`anchor.agent.runner.signals`).
+code. That is safe as PID 1, where a small init has been forked off
+(:mod:`anchor.agent.runner.signals`).
 """
 
 from __future__ import annotations
