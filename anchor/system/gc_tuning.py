@@ -3,6 +3,9 @@
 A collection stalls the event loop for about 2 µs per object that it frees. The thresholds limit a
 collection of the young generations to about 40,000 objects. Nothing limits a full collection, so
 objects that exist in large numbers, such as connections and streams, must not end in cycles.
+
+Python 3.14.0 to 3.14.4 have an incremental collector instead. It ignores the third threshold, and
+the second sets how much of the old generation each collection scans, so that limit does not hold.
 """
 
 from __future__ import annotations
