@@ -140,6 +140,11 @@ def test_import_contracts_name_every_package() -> None:
     assert packages <= named
 
 
+def test_the_top_package_maps_all_packages() -> None:
+    mapped = re.findall(r"^    (\w+)  ", (ROOT / "anchor/__init__.py").read_text(), re.MULTILINE)
+    assert sorted(mapped) == sorted(path.parent.name for path in ROOT.glob("anchor/*/__init__.py"))
+
+
 def test_files_and_modules_named_in_docstrings_exist() -> None:
     """A file name is relative to the docstring's directory or to the repository root."""
     missing = []
