@@ -135,6 +135,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         Correction("node2: GET /", "The index names the version.", "/body"),
         *_TRUE_RESULTS,
     ),
+    "38e4eb3": (Correction("node2: GET /", "The index names the version.", "/body"),),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
