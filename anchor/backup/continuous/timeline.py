@@ -293,7 +293,7 @@ class Timeline:
         if sample.log_index > marker.log_index and not self.is_doubtful:
             own = fingerprint(self._directory.log, sample.log_index)
             marker = marker._replace(
-                log_index=sample.log_index, fingerprint=own, state_hash=_state_hash(sample)
+                log_index=sample.log_index, fingerprint=own, state_hash=state_hash(sample)
             )
         self.is_verified = False  # in case the write fails, but takes effect
         if not self._uploader.write_marker(self.id, marker, is_first=self.marker is None):
@@ -375,7 +375,7 @@ def is_dated(log: LogStorage, index: int) -> bool:
     return any(map(time_of, _backwards(log, index, index)))
 
 
-def _state_hash(sample: StateSample) -> str:
+def state_hash(sample: StateSample) -> str:
     """The marker is not encrypted, and two digests would let a reader test guesses of an entry."""
     return sha256(b"marker" + sample.digest).hexdigest()[:32]
 
@@ -385,7 +385,7 @@ def _compare_marker(marker: Marker, log: LogStorage, last: StateSample) -> Verdi
     if own and marker.fingerprint:
         return Verdict.SAME if own == marker.fingerprint else Verdict.OTHER
     if marker.state_hash and marker.log_index == last.log_index:
-        return Verdict.SAME if marker.state_hash == _state_hash(last) else Verdict.OTHER
+        return Verdict.SAME if marker.state_hash == state_hash(last) else Verdict.OTHER
     return Verdict.UNKNOWN
 
 
