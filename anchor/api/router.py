@@ -10,7 +10,7 @@ from urllib.parse import unquote_to_bytes
 from anchor.api.http.responses import method_not_allowed, not_found
 from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, path_form
 from anchor.api.net.accounting import Tracking
-from anchor.api.net.body_limits import within_budget
+from anchor.api.net.response_budget import within_budget
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

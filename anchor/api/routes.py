@@ -35,14 +35,10 @@ from anchor.api.admin.key_searches import KeySearches
 from anchor.api.admin.membership import (
     add_member,
     get_leader,
-    get_witness,
     list_members,
     promote,
     remove_member,
-    remove_witness,
     replace_members,
-    reset_witness,
-    set_witness,
     transfer_leadership,
 )
 from anchor.api.admin.metrics import MetricsHandler
@@ -58,6 +54,7 @@ from anchor.api.admin.users import (
     list_users,
     revoke_token,
 )
+from anchor.api.admin.witness import get_witness, remove_witness, reset_witness, set_witness
 from anchor.api.console import get_file, redirect_to_console
 from anchor.api.etcd_gateway import GatewayHandler, UnaryGateway, reject_v2
 from anchor.api.kv.bulk_import import BulkImporter

@@ -17,6 +17,7 @@ Each row imports only those below it. A node runs the first two, and passes them
 ``timelines.py``       timelines and their markers
 ``file_format.py``     the format of a full backup
 ``segments.py``        the format and the names of segments and gap records
+``checksums.py``       the lists of the checksums of encrypted objects
 ``locations/``         directories and S3, and encryption
 =====================  =============================================================================
 """

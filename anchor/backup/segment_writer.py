@@ -1,14 +1,16 @@
-"""Writes segments and gap records to a location, and keeps the lists of their checksums."""
+"""Writes segments and gap records to a location."""
 
 from __future__ import annotations
 
-import os
-import re
 import time
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.backup.locations import LocationError, Problem, age
+from anchor.backup.checksums import (
+    _checksum_lists,
+    write_checksums,
+)
+from anchor.backup.locations import age
 from anchor.backup.locations.backups import short_id
 from anchor.backup.segments import Segment, SegmentName, encode_segment, gap_name
 from anchor.backup.timelines import cluster_of
@@ -17,7 +19,7 @@ from anchor.fsm.mvcc.clock_runs import MAX_CLAMPED_US, to_ms
 from anchor.raft import Entry, EntryKind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from anchor.backup.locations import Location
     from anchor.backup.segments import GapRecord
@@ -142,59 +144,3 @@ def _split_at_backward_jumps(entries: Sequence[Entry]) -> Iterator[_Run]:
             start, earliest_us, latest_us = position, 0, 0
         earliest_us, latest_us = min(earliest_us or time_us, time_us), max(latest_us, time_us)
     yield _Run(entries[start:], earliest_us, latest_us)
-
-
-# The checksums of encrypted objects, with which a node can check them without the key.
-#
-# ``checksums/TIMELINE/INDEX-RANDOM.sha256`` has the format of ``sha256sum``. It covers objects that
-# a replay needs only up to the log entry ``INDEX``.
-#
-# Encryption is randomized, so a segment that was lost and uploaded again has a second checksum.
-# Each belongs to a correct upload, and either is accepted.
-
-_NAME = re.compile(r"checksums/\w+/(\d{13})-\w+\.sha256", re.ASCII)
-
-
-def checksum_prefix(timeline: str) -> str:
-    """Return the prefix of the names of a timeline's checksum lists."""
-    return f"checksums/{short_id(timeline)}/"
-
-
-def parse_checksum_name(name: str) -> int | None:
-    """Return the index in the name of a checksum list, or None for any other name."""
-    match = _NAME.fullmatch(name)
-    return None if match is None else int(match[1])
-
-
-def write_checksums(
-    location: Location, timeline: str, last_index: int, checksums: Mapping[str, str]
-) -> None:
-    """Store hexadecimal SHA-256 checksums, given by object name. Raises LocationError."""
-    name = f"{checksum_prefix(timeline)}{last_index:013}-{os.urandom(4).hex()}.sha256"
-    lines = "".join(f"{checksum}  {each}\n" for each, checksum in checksums.items())
-    location.create(name, [lines.encode()])
-
-
-def read_checksums(location: Location, timeline: str, after_index: int) -> dict[str, set[str]]:
-    """Return the checksums of what a replay from this entry needs. Raises LocationError."""
-    checksums: dict[str, set[str]] = {}
-    for _index, list_name in _checksum_lists(location, timeline, after_index):
-        try:
-            content = b"".join(location.read(list_name))
-        except LocationError as error:
-            if error.problem is not Problem.MISSING:
-                raise
-            continue  # retention has deleted it
-        for line in content.decode(errors="replace").splitlines():
-            checksum, _, name = line.partition("  ")
-            checksums.setdefault(name, set()).add(checksum)
-    return checksums
-
-
-def _checksum_lists(
-    location: Location, timeline: str, after_index: int
-) -> Iterator[tuple[int, str]]:
-    prefix = checksum_prefix(timeline)
-    for stored in location.list(prefix, f"{prefix}{after_index + 1:013}"):
-        if (index := parse_checksum_name(stored.name)) is not None:
-            yield index, stored.name

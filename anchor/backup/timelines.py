@@ -66,7 +66,7 @@ class Marker(NamedTuple):
     started_ms: int = 0
     start_revision: int = 0
     parent: str = ""
-    # An entry of this history: see anchor.backup.continuous.timeline.
+    # An entry of this history: see anchor.backup.continuous.comparison.
     log_index: int = 0
     fingerprint: str = ""
     state_hash: str = ""  # release 0.4.0 omits it

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Any
 import gevent
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
-from anchor.diagnostics.disk_probe import DiskProbe, is_on_local_disk
+from anchor.diagnostics.disk_probe import DiskProbe
 from anchor.event_loop import internal_errors
 from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
 from anchor.security.names import CA_KEY_FILE
 from anchor.security.token_review import describe_token, expiring_tokens, untrusted_tokens
 from anchor.security.users import AUTH_ENABLED, Accounts
+from anchor.system.mounts import is_on_local_disk
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -5,6 +5,7 @@ format's module has its reader and any writer.
 
 =================  =============================================================================
 ``json_exports``   JSON lines, arrays and multi-line objects; the exports of Consul and etcd
+``json_reader``    reads those incrementally
 ``csv_table``      a table with the columns ``key`` and ``value``
 ``env_file``       ``NAME=value``
 ``properties``     Java's ``.properties``

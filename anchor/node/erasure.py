@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.backup.continuous.timeline import FINGERPRINT_ENTRIES
+from anchor.backup.continuous.comparison import FINGERPRINT_ENTRIES
 from anchor.fsm import Compact, encode_command, encode_delete
 from anchor.fsm.encoding.records import HISTORY_PREFIX
 from anchor.fsm.mvcc.records import history_key, last_revision_of

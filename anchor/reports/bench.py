@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_latency
+from anchor.reports.latencies import LABELS
 from anchor.reports.lines import Style, show_key
-from anchor.reports.load_test import LABELS, SESSION_TTL_SECONDS
+from anchor.reports.load_test import SESSION_TTL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

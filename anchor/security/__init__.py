@@ -4,7 +4,7 @@
   ``credentials.py`` loads, validates and reloads those of a node, with the help of
   ``validation.py`` and ``x509.py``. ``identities.py`` decides which nodes or user a certificate
   identifies.
-- Connections: ``tls.py`` establishes them, and makes them look like sockets.
+- Connections: ``tls_handshake.py`` establishes them, and ``tls.py`` makes them look like sockets.
 - Users: ``users.py`` defines the replicated records, and ``access_policy.py`` identifies callers
   and defines what each route requires. ``token_review.py`` finds tokens that need attention.
   ``passwords.py`` hashes and verifies passwords.

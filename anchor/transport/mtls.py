@@ -24,12 +24,8 @@ from anchor.http2.frames import PREFACE
 from anchor.http2.grpc_framing import TIMED_OUT, CallFailed, Status
 from anchor.security.identities import NotANode
 from anchor.security.names import covers_node
-from anchor.security.tls import (
-    HANDSHAKE_PREFIX,
-    HANDSHAKE_TIMEOUT_SECONDS,
-    RECORD_BYTES,
-    run_handshake,
-)
+from anchor.security.tls import RECORD_BYTES
+from anchor.security.tls_handshake import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
 from anchor.transport.rpc.connection import PEER_WITHOUT_TLS, Handshake, describe_error
 
 if TYPE_CHECKING:
@@ -37,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.security.credentials import Credentials, TlsContexts
-    from anchor.security.tls import TlsHandshake
+    from anchor.security.tls_handshake import TlsHandshake
 
 _log = logging.getLogger("anchor.transport")
 

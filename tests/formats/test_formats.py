@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.cli.importer.readers import read_source
-from anchor.formats import json_exports
+from anchor.formats import json_reader
 from anchor.formats import text as text_files
 from anchor.formats.text import ImportFormatError
 from tests.cli.processes import run
@@ -135,7 +135,7 @@ def test_conversion_streams_without_reading_the_whole_file(prefix: bytes, patter
 def test_oversized_element_or_line_aborts_the_conversion(
     prefix: bytes, pattern: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(json_exports, "MAX_ELEMENT_CHARACTERS", 10_000)
+    monkeypatch.setattr(json_reader, "MAX_ELEMENT_CHARACTERS", 10_000)
     monkeypatch.setattr(text_files, "MAX_LINE_BYTES", 10_000)
     file = InfiniteFile(prefix, pattern)
     with pytest.raises(ImportFormatError):

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent import socket as green
 
-from anchor.security import tls
+from anchor.security import tls_handshake
 from anchor.security.credentials import load
 from anchor.security.names import uris_in
-from anchor.security.tls import RECORD_BYTES, TlsHandshake, run_handshake
+from anchor.security.tls import RECORD_BYTES
+from anchor.security.tls_handshake import TlsHandshake, run_handshake
 from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ def test_a_resumed_session_has_no_identity_after_its_certificate_expires(
     assert again.session_reused
     assert seen_again.certificate == seen.certificate
     later = time.time() + YEARS_SECONDS
-    monkeypatch.setattr(tls, "time", SimpleNamespace(time=lambda: later))
+    monkeypatch.setattr(tls_handshake, "time", SimpleNamespace(time=lambda: later))
     again, seen_again = handshake_in_memory(contexts_by_role, context, first.session)
     assert again.session_reused
     assert not seen_again.certificate
@@ -106,9 +107,9 @@ class StepRecorder:
             return step(handshake, received)
 
         monkeypatch.setattr(TlsHandshake, "step", recording_step)
-        monkeypatch.setattr(tls, "_pools", [])
+        monkeypatch.setattr(tls_handshake, "_pools", [])
         clock = SimpleNamespace(perf_counter=lambda: self.now, time=time.time)
-        monkeypatch.setattr(tls, "time", clock)
+        monkeypatch.setattr(tls_handshake, "time", clock)
 
     def run(self, *contexts: ssl.SSLContext, has_fast_key: bool = True) -> list[list[bool]]:
         """Handshake with one client per context, all arriving in the same loop iteration."""
@@ -162,9 +163,9 @@ def test_peers_connect_while_clients_hold_every_slot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     contexts = load(files_in(create_pki(tmp_path / "s", "node1") / "node1"), "node1")
-    pool = tls._HandshakePool()
-    monkeypatch.setattr(tls, "_pools", [pool])
-    while not tls.has_handshake_backlog():
+    pool = tls_handshake._HandshakePool()
+    monkeypatch.setattr(tls_handshake, "_pools", [pool])
+    while not tls_handshake.has_handshake_backlog():
         pool.client_slots.acquire()
     ours, theirs = green.socketpair()
     with ours, theirs, gevent.Timeout(30):

@@ -13,7 +13,8 @@ import pytest
 from gevent import socket as green
 
 from anchor.security.credentials import load
-from anchor.security.tls import RECORD_BYTES, TlsStream, run_handshake
+from anchor.security.tls import RECORD_BYTES, TlsStream
+from anchor.security.tls_handshake import run_handshake
 from tests.security.pki import create_pki, files_in
 
 if TYPE_CHECKING:

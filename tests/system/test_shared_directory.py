@@ -7,7 +7,7 @@ import pytest
 
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.scheduled.task import ProgressReporter, Task
-from anchor.backup.scheduled.worker import write_file
+from anchor.backup.scheduled.verified_write import write_file
 from anchor.node.witness.stores.directory import DirectoryBackend
 from anchor.system import shared_directory
 

@@ -1,10 +1,10 @@
-"""Limits for the requests and responses that Gunicorn and Falcon serve, which have none."""
+"""Limits for the requests that Gunicorn and Falcon serve, which have none."""
 
 from __future__ import annotations
 
 import re
 import weakref
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from gunicorn.http import errors as parser_errors
 from gunicorn.http.body import ChunkedReader
@@ -12,15 +12,13 @@ from gunicorn.http.body import ChunkedReader
 from anchor.api.http.body import check_length
 from anchor.api.http.responses import Problem, bad_idempotency_key, bad_request
 from anchor.api.http.target import KEY_PREFIX
-from anchor.api.http.wsgi import CONNECTION, RERUN
-from anchor.api.net.connection import NEVER, SMALL_BYTES
+from anchor.api.net.connection import NEVER
 from anchor.api.net.streaming import ChunkedBody
-from anchor.event_loop.yielding import yield_fairly, yield_to_loop
+from anchor.event_loop.yielding import yield_to_loop
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Iterable
 
-    import falcon
     from gunicorn.http.message import Request
 
     from anchor.api.http.body import Readable
@@ -191,69 +189,3 @@ def parse_error_to_problem(error: Exception, buffer: bytes) -> Problem:
     if isinstance(error, getattr(parser_errors, "ExpectationFailed", ())):  # not in Gunicorn 23
         return Problem(417, "expectation_failed", detail)
     return bad_request(detail)
-
-
-# Charges large response bodies from Falcon to the node's budget for unread HTTP responses.
-#
-# The size of a body is only known once it exists. If the budget is used up by then, a GET drops its
-# body, waits for a reservation and runs again. Any other request cannot run twice, so it waits with
-# its body.
-
-_CHUNK_BYTES = 32 << 10
-
-
-def try_reserve(connection: Connection, size: int) -> bool:
-    """Reserve memory for a large response if there is any, and let other requests run."""
-    try:
-        connection.reservations.reserve_response(size)
-    except Problem:
-        return False
-    yield_fairly()
-    return True
-
-
-def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
-    """Return a responder that reserves memory for the large body of a GET, or raises a Problem."""
-
-    def respond(req: falcon.Request, resp: falcon.Response, **params: Any) -> None:  # noqa: ANN401
-        connection: Connection | None = req.env.get(CONNECTION)
-        earlier_headers = resp.headers
-        responder(req, resp, **params)
-        size = len(resp.data or b"")
-        if size <= SMALL_BYTES or req.method != "GET" or connection is None:
-            return
-        if try_reserve(connection, size):
-            return
-        resp.data = None
-        for name in resp.headers.keys() - earlier_headers.keys():
-            resp.delete_header(name)
-        connection.reservations.reserve_response(size, wait=True)
-        yield_fairly()
-        req.env[RERUN] = True
-        responder(req, resp, **params)
-
-    return respond
-
-
-def charge_body(body: list[bytes], connection: Connection) -> Iterable[bytes]:
-    """Return a body for the server to send. The caller releases the connection's reservation."""
-    size = sum(map(len, body))
-    if size <= SMALL_BYTES:
-        connection.reservations.release_response()
-        return body
-    if not connection.reservations.response_bytes:
-        connection.deadline = NEVER
-        try:
-            connection.reservations.reserve_response(size, wait=True)
-        except Problem:  # An error response would claim that a write had no effect.
-            raise ConnectionAbortedError from None
-    connection.set_send_deadline(size)
-    return _chunks(body, connection)
-
-
-def _chunks(body: list[bytes], connection: Connection) -> Iterator[bytes]:
-    """Yield the body in chunks, so that the connection can detect a stalled client."""
-    for part in body:
-        for start in range(0, len(part), _CHUNK_BYTES):
-            connection.reservations.last_sent_at = connection.connections.now
-            yield part[start : start + _CHUNK_BYTES]

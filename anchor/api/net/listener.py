@@ -20,7 +20,7 @@ from gevent.socket import socket
 from anchor.api.net.peer_state import has_given_up
 from anchor.event_loop.acceptor import Acceptor
 from anchor.event_loop.yielding import MIN_SLEEP_SECONDS
-from anchor.security.tls import has_handshake_backlog
+from anchor.security.tls_handshake import has_handshake_backlog
 
 if TYPE_CHECKING:
     from collections.abc import Callable

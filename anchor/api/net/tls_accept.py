@@ -15,12 +15,8 @@ import gevent
 
 from anchor.api.net.permissive_warnings import PermissiveModeWarner
 from anchor.security.credentials import RELOAD_SECONDS
-from anchor.security.tls import (
-    HANDSHAKE_PREFIX,
-    HANDSHAKE_TIMEOUT_SECONDS,
-    RECORD_BYTES,
-    run_handshake,
-)
+from anchor.security.tls import RECORD_BYTES
+from anchor.security.tls_handshake import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
 
 if TYPE_CHECKING:
     from anchor.api.net.connection import Connection

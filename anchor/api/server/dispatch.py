@@ -40,7 +40,6 @@ from anchor.api.http.responses import (
     serialize_response,
 )
 from anchor.api.http.target import KEY_PREFIX
-from anchor.api.net.body_limits import try_reserve
 from anchor.api.net.connection import (
     DISCONNECTED,
     IDLE,
@@ -52,6 +51,7 @@ from anchor.api.net.connection import (
 )
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.probation import ClientIdentifier, as_last_request
+from anchor.api.net.response_budget import try_reserve
 from anchor.api.net.streaming import ChunkedBody
 from anchor.api.server.admission import HttpAdmission
 from anchor.api.server.fallback import GunicornFallback, GunicornWorker

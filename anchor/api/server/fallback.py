@@ -10,13 +10,9 @@ from gunicorn.http import errors as parser_errors
 from gunicorn.http.parser import RequestParser
 
 from anchor.api.http.wsgi import CERT_USER, CONNECTION
-from anchor.api.net.body_limits import (
-    LimitedBody,
-    ParserSource,
-    charge_body,
-    parse_error_to_problem,
-)
+from anchor.api.net.body_limits import LimitedBody, ParserSource, parse_error_to_problem
 from anchor.api.net.connection import NEVER, Connection
+from anchor.api.net.response_budget import charge_body
 from anchor.api.net.streaming import StreamHandoff, streaming_head
 from anchor.api.server.legacy_parser import LegacyParser
 from anchor.event_loop.request_trace import current_trace, note_long_wait

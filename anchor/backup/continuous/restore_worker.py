@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING
 
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
-from anchor.backup.replay.archive import Archive, RetryingLocation
+from anchor.backup.replay.archive import Archive
 from anchor.backup.replay.catalog import ArchiveError, index_of, recent_catalog
+from anchor.backup.replay.downloads import RetryingLocation
 from anchor.backup.replay.encrypted import KeylessCheck
-from anchor.backup.replay.rebuild import Goal, obstacle, replayed
+from anchor.backup.replay.goals import Goal
+from anchor.backup.replay.rebuild import obstacle, replayed
 from anchor.backup.scheduled.task import ProgressReporter
 from anchor.conventions.text import counted
 from anchor.settings import S3_SCHEME

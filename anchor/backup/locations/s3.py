@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from obstore.exceptions import BaseError
 
-from anchor.backup.locations import s3_bucket
+from anchor.backup.locations import s3_errors
 from anchor.backup.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
 from anchor.backup.locations.s3_bucket import Bucket
 from anchor.security.s3_config import S3Config
@@ -73,7 +73,7 @@ class S3Location:
                 try:
                     return self._bucket.create(name, bytes(start), **timeouts)
                 except BaseError as error:
-                    if s3_bucket.http_status(error) != _NOT_IMPLEMENTED:
+                    if s3_errors.http_status(error) != _NOT_IMPLEMENTED:
                         raise
                     self._has_conditional_writes = False
             if self._bucket.tag_of(name) is not None:
@@ -162,6 +162,6 @@ class S3Location:
         try:
             yield
         except _LIBRARY_ERRORS as error:
-            problem, reason = s3_bucket.classify(error, self._config)
-            address, is_busy = f"{self}/{name}".rstrip("/"), s3_bucket.is_busy(error)
+            problem, reason = s3_errors.classify(error, self._config)
+            address, is_busy = f"{self}/{name}".rstrip("/"), s3_errors.is_busy(error)
             raise LocationError(problem, address, reason, is_busy=is_busy) from None

@@ -8,9 +8,9 @@
     restore_archive(archive, Target(time_us=...), directory, member)
 
 ``catalog`` knows what the names in a location say, and ``lineage`` which timeline a point means.
-``archive`` reads and verifies the objects, and retries after the errors of S3. ``rebuild`` chooses
-the objects for a point, and replays them into a temporary database (``scratch``). ``restore``,
-``history`` and ``verify`` build on that.
+``archive`` reads and verifies the objects, which ``downloads`` fetches. ``goals`` finds the log
+entry for a point. ``rebuild`` chooses the objects, and replays them into a temporary database
+(``scratch``). ``restore``, ``history`` and ``verify`` build on that.
 
 All calls block, and raise StorageError with a message of one line.
 """

@@ -6,9 +6,9 @@ from contextlib import closing
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
+from anchor.backup.checksums import read_checksums
 from anchor.backup.locations import age
 from anchor.backup.replay.archive import UnusableError
-from anchor.backup.segment_writer import read_checksums
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -6,10 +6,9 @@ from typing import TYPE_CHECKING
 
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import LATEST, ArchiveError, index_of, point_of
+from anchor.backup.replay.goals import Goal, goal_of
 from anchor.backup.replay.rebuild import (
-    Goal,
     advance,
-    goal_of,
     obstacle,
     outside,
     refusal,

@@ -12,7 +12,8 @@ from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import index_of, point_of
 from anchor.backup.replay.encrypted import KeylessCheck
-from anchor.backup.replay.rebuild import Goal, replayed
+from anchor.backup.replay.goals import Goal
+from anchor.backup.replay.rebuild import replayed
 from anchor.backup.segments import GapRecord, gap_prefix, parse_gap_name
 from anchor.backup.timelines import cluster_of, number_of
 

@@ -16,9 +16,9 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, cast
 
+from anchor.backup.checksums import checksum_prefix, parse_checksum_name
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.scheduled.listing import BackupFile, build_listing, list_backups, list_objects
-from anchor.backup.segment_writer import checksum_prefix, parse_checksum_name
 from anchor.backup.segments import gap_prefix, parse_gap_name, parse_segment_name, segment_prefix
 
 if TYPE_CHECKING:

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, BinaryIO
 from anchor.backup.file_format import MAGIC, BackupReader
 from anchor.backup.locations import age, open_location
 from anchor.backup.locations.interface import CHUNK_BYTES
-from anchor.backup.replay.archive import Archive, RetryingLocation
+from anchor.backup.replay.archive import Archive
 from anchor.backup.replay.catalog import list_catalogs
+from anchor.backup.replay.downloads import RetryingLocation
 from anchor.backup.replay.restore import used_revision
 from anchor.backup.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.http2.headers import Headers
-    from anchor.security.tls import TlsHandshake
+    from anchor.security.tls_handshake import TlsHandshake
     from anchor.transport.rpc.call import Call
 
 NativeSocket: type[socket.socket] = get_original("socket", "socket")

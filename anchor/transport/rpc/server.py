@@ -21,7 +21,7 @@ from anchor.http2.grpc_framing import (
     timeout_seconds,
     trailers,
 )
-from anchor.security.tls import HANDSHAKE_TIMEOUT_SECONDS
+from anchor.security.tls_handshake import HANDSHAKE_TIMEOUT_SECONDS
 from anchor.system.listening import listen
 from anchor.transport.rpc.call import Call, noop
 from anchor.transport.rpc.connection import PLAINTEXT, WRONG_PORT, Handshake, RpcConnection

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from anchor.backup.continuous.timeline import FINGERPRINT_ENTRIES
+from anchor.backup.continuous.comparison import FINGERPRINT_ENTRIES
 from tests.backup.continuous.harness import Cluster
 
 LARGE = b"x" * 100_000

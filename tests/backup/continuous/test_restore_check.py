@@ -7,11 +7,12 @@ from hashlib import sha256
 
 import pytest
 
+from anchor.backup.checksums import write_checksums
 from anchor.backup.continuous.restore_worker import check
 from anchor.backup.locations import LocationError, Problem
 from anchor.backup.replay import Archive
 from anchor.backup.replay.verify import verify
-from anchor.backup.segment_writer import ArchiveWriter, write_checksums
+from anchor.backup.segment_writer import ArchiveWriter
 from tests.backup.locations.keys import new_identity
 from tests.backup.replay.archives import Archived, alter
 

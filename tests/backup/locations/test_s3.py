@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from anchor.backup.locations import LocationError, Problem, open_location, s3_bucket
+from anchor.backup.locations import LocationError, Problem, open_location, s3_errors
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.s3_config import S3Config
 from tests.support.programs.seaweedfs import READER, WRITER, use_environment
@@ -90,7 +90,7 @@ def test_server_without_conditional_writes_is_checked_first(responses):
 def test_a_404_with_an_error_code_does_not_blame_the_endpoint():
     config = S3Config("http://127.0.0.1:1", "us-east-1", b"", {}, "")
     error = OSError("status code: 404 Not Found: <Error><Code>NoSuchUpload</Code></Error>")
-    assert s3_bucket.classify(error, config) == (
+    assert s3_errors.classify(error, config) == (
         Problem.MISSING,
         "no such object (http://127.0.0.1:1 responds with the error 404 NoSuchUpload)",
     )

@@ -5,8 +5,7 @@ import time
 import pytest
 
 from anchor.backup.locations import LocationError, Problem, open_location
-from anchor.backup.replay import Archive, state_at
-from anchor.backup.replay import archive as retries
+from anchor.backup.replay import Archive, downloads, state_at
 from anchor.backup.replay.verify import verify
 
 
@@ -14,7 +13,7 @@ from anchor.backup.replay.verify import verify
 def pauses(monkeypatch):
     seconds = []
     monkeypatch.setattr(
-        retries, "time", type("Time", (), {"sleep": seconds.append, "time": time.time})
+        downloads, "time", type("Time", (), {"sleep": seconds.append, "time": time.time})
     )
     monkeypatch.setattr("anchor.backup.locations.s3.RETRIES", 0)
     return seconds
@@ -51,7 +50,7 @@ def test_interrupted_download_resumes_where_it_was(pauses):
             if not pauses:
                 raise LocationError(Problem.DOWN, "it", "the connection failed")
 
-    assert b"".join(retries.RetryingLocation(Flaky(), str).read("a")) == b"abcd"
+    assert b"".join(downloads.RetryingLocation(Flaky(), str).read("a")) == b"abcd"
 
 
 def test_retention_after_the_listing_is_no_damage(old):

@@ -13,7 +13,7 @@ import pytest
 
 from anchor.backup.file_format import BackupReader
 from anchor.backup.locations import open_location
-from anchor.backup.scheduled import worker
+from anchor.backup.scheduled import verified_write
 from anchor.backup.scheduled.task import ProgressReporter, Task
 from anchor.backup.scheduled.worker import run_task
 from tests.storage.builders import opened
@@ -80,7 +80,7 @@ def test_backup_is_valid_and_expired_files_are_deleted(task: Task) -> None:
 def test_corruption_on_write_fails_the_backup_and_keeps_older_ones(
     task: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    verify = worker.verify
+    verify = verified_write.verify
 
     def damage(path, *arguments):
         with path.open("r+b") as file:
@@ -88,7 +88,7 @@ def test_corruption_on_write_fails_the_backup_and_keeps_older_ones(
             file.write(b"\0\0\0")
         verify(path, *arguments)
 
-    monkeypatch.setattr(worker, "verify", damage)
+    monkeypatch.setattr(verified_write, "verify", damage)
     failed = run_and_collect(task)[-1]
     assert failed["failed"] == "backup"
     assert "verification failed" in failed["reason"]
@@ -97,14 +97,14 @@ def test_corruption_on_write_fails_the_backup_and_keeps_older_ones(
 
 @pytest.mark.system
 def test_upload_is_announced_and_its_command_gets_the_url(task, s3, monkeypatch) -> None:
-    location, verify, seen = open_location(s3.address), worker._compare, []
+    location, verify, seen = open_location(s3.address), verified_write._compare, []
     location.create("old", [])
 
     def list_and_verify(*digests):
         seen.extend(each.name for each in location.list("."))
         verify(*digests)
 
-    monkeypatch.setattr(worker, "_compare", list_and_verify)
+    monkeypatch.setattr(verified_write, "_compare", list_and_verify)
     command = python(f"import sys; assert sys.argv[1] == '{s3.address}/{NAME}'")
     assert run_and_collect(task, location=s3.address, command=command)[-1] == {"done": True}
     assert seen == [f".{NAME}.{os.getpid()}.part", MARKER]
@@ -125,7 +125,7 @@ def test_verification_updates_the_modification_time(tmp_path: Path) -> None:
     path = tmp_path / "part"
     path.write_bytes(b"all of it")
     os.utime(path, (0, 0))
-    worker.verify(path, sha256(b"all of it").digest(), ProgressReporter(lambda: None))
+    verified_write.verify(path, sha256(b"all of it").digest(), ProgressReporter(lambda: None))
     assert path.stat().st_mtime >= tmp_path.stat().st_mtime
 
 

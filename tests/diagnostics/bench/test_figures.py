@@ -5,7 +5,8 @@ import random
 
 import pytest
 
-from anchor.reports.load_test import DEFAULT_MAX_BYTES, Latencies, Plan, within_room
+from anchor.reports.latencies import Latencies
+from anchor.reports.load_test import DEFAULT_MAX_BYTES, Plan, within_room
 
 MIB = 1 << 20
 PLENTY = {"disk_bytes": 1 << 40, "quota_bytes": None, "history_bytes": 1 << 30, "revisions": None}

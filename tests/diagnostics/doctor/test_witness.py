@@ -2,8 +2,8 @@
 
 import pytest
 
-from anchor.diagnostics import disk_probe
 from anchor.diagnostics.findings import Result
+from anchor.system import mounts
 from tests.diagnostics.doctor.fixing import commands_in
 from tests.diagnostics.doctor.reports import PAIR, launches, problems, witness_field
 
@@ -105,6 +105,6 @@ def test_a_local_directory_is_told_from_a_mount_also_behind_a_link(tmp_path, mon
     (table := tmp_path / "mounts").write_text(
         f"/dev/a / ext4 rw 0 0\nnas:/a {tmp_path}/the\\040nas nfs4 rw 0 0\n"
     )
-    monkeypatch.setattr(disk_probe, "MOUNTS", table)
+    monkeypatch.setattr(mounts, "MOUNTS", table)
     names = ("own", "the nas/witness", "absent", *links)
-    assert [n for n in names if disk_probe.is_on_local_disk(f"{tmp_path}/{n}")] == ["own", "near"]
+    assert [n for n in names if mounts.is_on_local_disk(f"{tmp_path}/{n}")] == ["own", "near"]

@@ -12,7 +12,7 @@ ARCHIVE = (
     Mutant(
         "archive-continues-another-history",
         "a node that was rolled back appends to the history that it has abandoned",
-        "backup/continuous/timeline.py",
+        "backup/continuous/comparison.py",
         "    if is_contradicted or Verdict.OTHER in",
         "    return Verdict.SAME\n    if Verdict.OTHER in",
         Tested(f"{_TIMELINES}::test_rolled_back_node_starts_a_timeline[ahead]"),

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from obstore.exceptions import BaseError
 
-from anchor.backup.locations import s3_bucket
+from anchor.backup.locations import s3_errors
 from anchor.backup.locations.s3_bucket import Bucket, is_missing_key
 from anchor.node.witness.stores.interface import (
     MAX_RECORD_BYTES,
@@ -90,8 +90,8 @@ class S3Backend:
         try:
             yield
         except (BaseError, OSError, ValueError) as error:
-            if s3_bucket.http_status(error) == _NOT_IMPLEMENTED:
+            if s3_errors.http_status(error) == _NOT_IMPLEMENTED:
                 raise UnsafeStorageError(
                     "the storage does not implement conditional writes; use other storage"
                 ) from None
-            raise WitnessError(s3_bucket.classify(error, self._config)[1]) from None
+            raise WitnessError(s3_errors.classify(error, self._config)[1]) from None

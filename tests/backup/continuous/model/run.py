@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from anchor.backup.continuous import restore_worker
-from anchor.backup.continuous.archiver import QUIET_SECONDS
+from anchor.backup.continuous.turns import QUIET_SECONDS
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.replay import LATEST, Archive, ArchiveError, Target, state_at
