@@ -373,8 +373,6 @@ class WatchStream:
         """End the call if it is still running."""
         self._greenlet.kill(block=False)
 
-    # ----------------------------------------------------------------- on the call's greenlet
-
     def _call(self, handler: Callable[..., None], requests: Iterator[AnyMessage]) -> None:
         try:
             handler(requests, self._send)

@@ -9,6 +9,19 @@ checksum  SHA-256 of everything before it
 
 All integers are big-endian. A segment is small, so it is encoded and verified in memory. Encryption
 wraps the whole segment.
+
+The names describe an archive without its key::
+
+    segments/TIMELINE/000000/123/0000001234567-1234001-r900-1500-tEARLIEST_MS-LATEST_MS.segment
+    gaps/TIMELINE/0000001200000.gap
+
+A segment's name has its last and first log index, its revisions and its times. The last index comes
+first, so a listing that starts at ``segments_after(cluster, n)`` holds exactly the segments with an
+entry after ``n``, in order. The two directory levels are the leading digits of that index; they
+keep every directory small. An encrypted segment has the suffix ``.age``.
+
+Segments may overlap, because several nodes upload without coordination. Committed entries are the
+same on all nodes, so a reader takes any segment that has the entry which it needs next.
 """
 
 from __future__ import annotations
@@ -177,19 +190,6 @@ class GapRecord:
         except (KeyError, OverflowError, RecursionError, TypeError) as error:
             raise ValueError(f"not a gap record: {error!r}") from None
 
-
-# The names of segments and gap records, which describe an archive without its key.
-#
-# segments/TIMELINE/000000/123/0000001234567-1234001-r900-1500-t1772357399000-1772357402000.segment
-# gaps/TIMELINE/0000001200000.gap
-#
-# A segment's name has its last and first log index, its revisions and its times. The last index
-# comes first, so a listing that starts at ``segments_after(cluster, n)`` holds exactly the segments
-# with an entry after ``n``, in order. The two directory levels are the leading digits of that
-# index; they keep every directory small. An encrypted segment has the suffix ``.age``.
-#
-# Segments may overlap, because several nodes upload without coordination. Committed entries are the
-# same on all nodes, so a reader takes any segment that has the entry which it needs next.
 
 _SEGMENT = re.compile(
     r"segments/(\w+)/\d{6}/\d{3}/(\d{13})-(\d{1,13})-r(\d{1,20})-(min)?(\d{1,20})"

@@ -229,8 +229,6 @@ def _parse_json(text: str) -> Tree:
     return with_text(json.loads(text, object_pairs_hook=as_mapping, **bare))  # type: ignore[arg-type]
 
 
-# Builds the tree from the parser's events, so no tag constructs an object and no alias is copied.
-
 _CORE_TAG = re.compile(r"!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq)")
 _TYPED_TAGS = (":int", ":float", ":bool", ":null")
 
@@ -270,6 +268,8 @@ def _profiles(tree: Tree, path: str) -> Iterator[str]:
 
 
 class _YamlReader:
+    """Builds trees from parser events, so no tag constructs an object and no alias is copied."""
+
     def __init__(self, events: Iterator[Any], *, typed: bool) -> None:
         self._typed = typed
         self._events = events

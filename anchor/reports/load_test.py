@@ -1,7 +1,7 @@
 """The load test behind ``anchor.pyz bench`` and ``POST /bench``.
 
 1. Make a :class:`Plan`. A node does that, because it knows how much room the cluster has.
-2. Create an :class:`Benchmark` with a :class:`Target`, which sends the requests:
+2. Create a :class:`Benchmark` with a :class:`Target`, which sends the requests:
    over the network in the command line, and within the process on a node.
 3. Call ``start``, then ``wait`` and ``progress`` until it has finished, and then ``result``.
 
@@ -130,13 +130,6 @@ def _share(room_bytes: int, divisor: int) -> int:
     return 1 << max(0, room_bytes // divisor).bit_length() >> 1
 
 
-# Runs a load test: a phase of writes, a phase of reads, and the cleanup.
-#
-# Each client is a thread, or a greenlet on a node, that sends its next request when it has the
-# previous response. Every key is attached to one session, which a coordinator thread renews and
-# finally closes. That deletes all keys at once, and makes a write that is still in flight fail. If
-# the process dies instead, the session expires.
-
 SESSION_TTL_SECONDS = 10
 _RENEW_SECONDS = 2.0
 _POLL_SECONDS = 0.05
@@ -217,7 +210,13 @@ class _Phase:
 
 
 class Benchmark:
-    """One run of a plan. Its threads inherit the context variables of the caller of ``start``."""
+    """One run of a plan. Its threads inherit the context variables of the caller of ``start``.
+
+    Each client is a thread, or a greenlet on a node, that sends its next request when it has the
+    previous response. Every key is attached to one session, which a coordinator thread renews and
+    finally closes. That deletes all keys at once, and makes a write that is still in flight fail.
+    If the process dies instead, the session expires.
+    """
 
     def __init__(self, plan: Plan, target: Target) -> None:
         self._plan = plan

@@ -93,17 +93,13 @@ def covers_node(nodes: frozenset[str], node_id: str) -> bool:
     return node_id in nodes or ANY_NODE in nodes
 
 
-# The default certificate directory of clients: the last one that ``secure new`` created.
-#
-# The symlink ``~/.config/anchor/secure`` points to it. This works from any working directory, never
-# trusts a directory merely because it is the current one, and avoids a second copy of any secret.
-# Deleting the link removes the default.
-#
-# If ``ANCHOR_SECURE`` names a node's directory, as in a container, that takes precedence.
-
-
 def set_default_directory(directory: Path, environ: Mapping[str, str]) -> Path:
-    """Make this directory the default and return the link; raises OSError."""
+    """Make this directory the default and return the link; raises OSError.
+
+    ``secure new`` calls this. The link, ``~/.config/anchor/secure``, works from any working
+    directory, never trusts a directory merely because it is the current one, and avoids a second
+    copy of any secret. Deleting it removes the default.
+    """
     link = _link(environ)
     if link is None:
         raise FileNotFoundError("this user's home directory is unknown")
@@ -121,7 +117,10 @@ def linked_directory(environ: Mapping[str, str]) -> Path | None:
 
 
 def find_default_directory(environ: Mapping[str, str]) -> Path | None:
-    """Return the first default directory whose CA certificate is readable, or None."""
+    """Return the first default directory whose CA certificate is readable, or None.
+
+    If ``ANCHOR_SECURE`` names a node's directory, as in a container, that takes precedence.
+    """
     node_directory = environ.get("ANCHOR_SECURE")
     for directory in (Path(node_directory) if node_directory else None, _link(environ)):
         if directory is not None and os.access(directory / CA_FILE, os.R_OK):

@@ -92,8 +92,6 @@ class TlsStream:
         self._received_close = self._sent_close = False  # close_notify received, sent
         self._reset_on_close = False
 
-    # ----------------------------------------------------------------- receiving
-
     def recv(self, size: int, _flags: int = 0) -> bytes:
         """Return all available data, or b"" at the end; raises BlockingIOError if there is none."""
         receive, feed, read, incoming = self._receive_calls
@@ -149,8 +147,6 @@ class TlsStream:
                 self._flush()
         return b"".join(chunks)
 
-    # ----------------------------------------------------------------- sending
-
     def send(self, payload: bytes | bytearray | memoryview, _flags: int = 0) -> int:
         """Send as much as the kernel accepts; raises BlockingIOError if that is nothing."""
         size = len(payload)
@@ -196,8 +192,6 @@ class TlsStream:
             return True
         self._unsent = memoryview(encrypted)[sent:]
         return False
-
-    # ----------------------------------------------------------------- closing
 
     def setsockopt(self, level: int, option: int, value: Any) -> None:  # noqa: ANN401 - as in socket.setsockopt
         self._socket.setsockopt(level, option, value)

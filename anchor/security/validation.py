@@ -266,11 +266,6 @@ def reject(path: Path, reason: str) -> NoReturn:
     raise BadCredentials(f"{path}: {reason}")
 
 
-# Preloads the chain of issuers that a node presents with its certificate.
-#
-# Otherwise OpenSSL builds the chain and verifies its signatures in every handshake, which is a
-# quarter of the handshake's cost.
-
 _PEM_HEADER = "-----BEGIN CERTIFICATE-----"
 _MFD_CLOEXEC = 1
 
@@ -282,6 +277,9 @@ def preload_chain(
 
     ``fields`` is the certificate as ``SSLObject.getpeercert`` returns it. If the chain cannot be
     preloaded, the context still works and only handshakes are slower.
+
+    Without preloading, OpenSSL builds the chain and verifies its signatures in every handshake,
+    which is a quarter of the handshake's cost.
     """
     leaf = certificate.read_text(encoding="ascii", errors="replace")
     if leaf.count(_PEM_HEADER) != 1 or sys.platform != "linux":

@@ -157,9 +157,6 @@ def _await(lock: LockType, seconds: float) -> None:
         lock.release()
 
 
-# Replacing ``sys.stderr`` covers the log, and also the tracebacks that Python and gevent print.
-
-
 class _Stream(io.TextIOBase):
     """A text stream on a ``LineWriter``. ``flush`` does not wait."""
 
@@ -182,7 +179,10 @@ class _Stream(io.TextIOBase):
 
 
 def unblock_stderr() -> None:
-    """Send standard error through a ``LineWriter``, unless it is a file, which has no reader."""
+    """Send standard error through a ``LineWriter``, unless it is a file, which has no reader.
+
+    Replacing ``sys.stderr`` covers the log, and also the tracebacks that Python and gevent print.
+    """
     with suppress(OSError, ValueError):  # It has no descriptor.
         descriptor = sys.stderr.fileno()
         if stderr_writer() is None and not stat.S_ISREG(os.fstat(descriptor).st_mode):

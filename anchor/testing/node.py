@@ -102,8 +102,6 @@ class Node:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    # ----------------------------------------------------------------- addresses and clients
-
     @property
     def endpoint(self) -> str:
         """``host:port`` for anchor and etcd clients. It stays the same after ``start``."""
@@ -126,8 +124,6 @@ class Node:
     def async_client(self, **options: Any) -> aio.Client:  # noqa: ANN401 - those of Client
         """Return a new asyncio client with these options. It is closed with the node."""
         return self._clients.asynchronous(options)
-
-    # ----------------------------------------------------------------- state
 
     @property
     def directory(self) -> Path:
@@ -152,8 +148,6 @@ class Node:
         """
         self._wait_for("/readyz", timeout)
         return True
-
-    # ----------------------------------------------------------------- control
 
     def start(self, timeout: float | None = START_SECONDS) -> None:
         """Start the node unless it is running, with the data and ports that it had before.
@@ -207,8 +201,6 @@ class Node:
             self._ports.close()
             if self._directory is not None and not self._is_durable:
                 shutil.rmtree(self._directory, ignore_errors=True)
-
-    # ----------------------------------------------------------------- implementation
 
     def _launch(self) -> None:
         """Start the process unless it is running, without waiting for it."""

@@ -2,6 +2,10 @@
 
 A read is authorized before it waits for the latest state, and again afterwards if permissions
 changed in the meantime. A caller without read permission is never shown previous values.
+
+The key ranges of a listing or a query of the history are checked or narrowed before it runs, so its
+results, their number and its cursor cannot depend on any other key. The caller's current
+permissions apply to all revisions.
 """
 
 from __future__ import annotations
@@ -217,12 +221,6 @@ class AuthorizedReads(Reads):
         for key in self._reads.keys_of_session(session, context):
             self._authorizer.check_reads(single_key_range(key))
             yield key
-
-
-# Limits a listing or a query of the history to the keys that the caller may read.
-#
-# The key ranges are checked or narrowed before the query runs, so its results, their number and its
-# cursor cannot depend on any other key. The caller's current permissions apply to all revisions.
 
 
 def read_history(

@@ -233,8 +233,6 @@ class AuthorizedRequests:
         except Exception as error:  # noqa: BLE001 - it is the request's outcome
             complete(error)
 
-    # ----------------------------------------------------------------- writes
-
     def _authorized(self, request: Request, check: RequestCheck) -> Request:
         """Return a write request as the caller may submit it; raises NodeError if it is denied."""
         if isinstance(request, Write) and request.key is not None:

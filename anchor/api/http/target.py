@@ -1,4 +1,9 @@
-"""Decodes the target of a request: the key in its path, and its query."""
+"""Decodes the target of a request: the key in its path, and its query.
+
+The raw target from the request line is used, because a router that decodes or normalizes it cannot
+distinguish ``/`` from ``%2F``. See RFC 9112 §3.2 for the target forms and RFC 3986 §2.1 for
+percent-encoding.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +12,6 @@ from urllib.parse import unquote_to_bytes
 
 from anchor.api.http.responses import Problem, bad_request
 from anchor.conventions.durations import parse_milliseconds
-
-# Extracts the key from a request target, byte for byte.
-#
-# The raw target from the request line is used, because a router that decodes or normalizes it
-# cannot distinguish ``/`` from ``%2F``. See RFC 9112 §3.2 for the target forms and RFC 3986 §2.1
-# for percent-encoding.
 
 KEY_PREFIX = b"/kv/"
 KEY_ROUTE = "/kv/{key}"

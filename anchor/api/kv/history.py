@@ -127,11 +127,6 @@ def _encode_page(
     return b"%b%b]}\n" % (_encode({**head, name: []})[:-2].encode(), b",".join(lines))
 
 
-# The text of ``next`` and ``after``.
-#
-# A cursor has only revisions and a key that the request selects, so it discloses nothing. It grants
-# nothing either: each page is authorized and checked against the history again.
-
 ASCENDING, DESCENDING, DIFFERENCES = b"a", b"d", b"k"
 """The kinds of query. A cursor is valid only for its own."""
 
@@ -139,7 +134,11 @@ _HEAD = struct.Struct(">cQQQ")  # the kind, both revisions, and the revision of 
 
 
 def encode_cursor(kind: bytes, cursor: Cursor) -> str:
-    """Return a text that needs no escaping in a URL."""
+    """Return the text of ``next`` and ``after``, which needs no escaping in a URL.
+
+    A cursor has only revisions and a key that the request selects, so it discloses nothing. It
+    grants nothing either: each page is authorized and checked against the history again.
+    """
     revision, stored_key = cursor.position
     content = _HEAD.pack(kind, cursor.start, cursor.end, revision) + stored_key
     return base64.urlsafe_b64encode(content).rstrip(b"=").decode()

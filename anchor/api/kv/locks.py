@@ -1,4 +1,7 @@
-"""``GET /locks`` lists locks. The routes below it find one lock's holders, and wait for it."""
+"""``GET /locks`` lists locks. The routes below it find one lock's holders, and wait for it.
+
+The cost of the routes for one lock does not depend on the length of its queue.
+"""
 
 from __future__ import annotations
 
@@ -81,9 +84,6 @@ def _describe_queue_entry(store: Store, entry: LockQueueEntry) -> dict[str, obje
         "limit": entry.limit,
         **describe_current_expiry(entry.expiry, store),
     }
-
-
-# The cost of these routes does not depend on the length of the queue.
 
 
 def get_holders(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:

@@ -1,4 +1,11 @@
-"""Conditional and idempotent writes: parses their headers and maps their results to errors."""
+"""Conditional and idempotent writes: parses their headers and maps their results to errors.
+
+A key's ETag is the mod_index of its last write. A tag that no key could have is not an error; it
+matches nothing. ``W/"5"`` is treated as ``"5"``: compressing proxies weaken tags, and a mod_index
+never identifies two values.
+
+Section numbers refer to RFC 9110, which defines entity tags in §8.8.3, §13.1.1 and §13.1.2.
+"""
 
 from __future__ import annotations
 
@@ -132,12 +139,6 @@ def _key_digest(idempotency_key: bytes) -> bytes:
 def _bad_sequence(detail: str) -> Problem:
     return Problem(400, "bad_sequence", detail)
 
-
-# Parses and matches entity tags (RFC 9110 §8.8.3, §13.1.1, §13.1.2).
-#
-# A key's ETag is the mod_index of its last write. A tag that no key could have is not an error; it
-# matches nothing. ``W/"5"`` is treated as ``"5"``: compressing proxies weaken tags, and a mod_index
-# never identifies two values.
 
 MAX_TAGS = 64
 

@@ -237,8 +237,6 @@ def _build_response(content: dict[str, object], result: Result) -> Response:
     return response._replace(headers=response.headers + extra_headers)
 
 
-# The results of the gets of ``POST /txn``. Large values are read again while they are sent.
-
 _BLOCK_CHARACTERS = 64 << 10
 
 

@@ -111,6 +111,9 @@ class HttpWatcher:
     """One HTTP watch stream.
 
     While it is synced, the event loop sends events and its greenlet sleeps.
+
+    ``serve`` runs on that greenlet. The event loop calls ``deliver``, ``fall_behind`` and
+    ``cancel``, which must not block.
     """
 
     __slots__ = (
@@ -162,8 +165,6 @@ class HttpWatcher:
     def position(self) -> Position:
         """Return the watched keys, and the revision up to which their changes are sent."""
         return Position(*self._scope, self._revision)
-
-    # ----------------------------------------------------------------- on its own greenlet
 
     def serve(self, connection: Connection) -> bool:
         """Stream changes until the client disconnects or the node cancels the watch."""
@@ -265,8 +266,6 @@ class HttpWatcher:
             if is_complete:
                 self._is_within_batch = False
                 return revision
-
-    # ---------------------------------------------------------- callbacks, on the event loop
 
     def deliver(self, payload: bytes, revision: int) -> bool:
         """Send without blocking. If some bytes remain, wake the greenlet and return False."""

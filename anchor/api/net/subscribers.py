@@ -95,11 +95,11 @@ class Subscriber:
         return permissions is not None and permissions.sees_state
 
 
-# Limits concurrent watches across all APIs, leaving connections for reads and writes.
-
-
 class WatchLimit:
-    """Counts the watch streams of each client: see :mod:`anchor.conventions.client_limits`."""
+    """Counts the watch streams of each client: see :mod:`anchor.conventions.client_limits`.
+
+    The limit applies across all APIs, and leaves connections for reads and writes.
+    """
 
     def __init__(self, limit: int) -> None:
         self.limit = limit

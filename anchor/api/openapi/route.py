@@ -38,8 +38,6 @@ class DocumentHandler:
         return json.dumps(document, separators=(",", ":")).encode() + b"\n"
 
 
-# ``GET /``: a short overview of the API for a first visit with a browser or ``curl``.
-
 _INDEX_HEADERS = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
 _TEXT = """\
 This is anchor {version}, a key-value store. {leader}

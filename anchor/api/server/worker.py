@@ -152,8 +152,6 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         while self.dispatcher.connections.any_serving() and time.monotonic() < deadline:
             gevent.sleep(0.01)
 
-    # ----------------------------------------------------------------- signals
-
     def init_signals(self) -> None:
         """Install the handlers, and then accept the signals that were blocked for the fork."""
         is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN

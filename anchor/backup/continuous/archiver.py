@@ -88,8 +88,6 @@ class Archiver:
         self._final_index = 0  # the last applied entry when the shutdown began
         self._finishing, self._finished = Event(), Event()
 
-    # ----------------------------------------------------------------- for the node
-
     @property
     def head(self) -> Head:
         """The last entry that is known to be archived."""
@@ -234,8 +232,6 @@ class Archiver:
                 )
                 self._emit(message, logging.WARNING)
 
-    # ----------------------------------------------------------------- what is due
-
     @property
     def _can_archive(self) -> bool:
         """Whether the state has protocol 5. Earlier entries cannot be replayed exactly."""
@@ -297,8 +293,6 @@ class Archiver:
             return LONG_WAIT_SECONDS
         has_waited_long = self._clock() - self._waiting_since > LONG_WAIT_SECONDS
         return LONG_WAIT_SECONDS / 4 if self._is_waiting() and has_waited_long else 0.0
-
-    # ----------------------------------------------------------------- one step
 
     def step(self) -> bool:
         """Look at the archive and write to it, if that is due; return whether more may be."""
@@ -452,8 +446,6 @@ class Archiver:
         self._waiting_since = self._clock()
         timeline.start_at(Head(sample.log_index, sample.revision))
         return True
-
-    # ----------------------------------------------------------------- events
 
     def _report_start(self, replaced: str, record: GapRecord) -> None:
         location, revision = self._host.backups.location, record.revision

@@ -108,8 +108,6 @@ class Timeline:
         is_usable = not self.survey.needs_backup and self.survey.restorable == self.head
         return {"timeline": self.id, "head": self.head} if is_usable else {"awaits_backup": self.id}
 
-    # ----------------------------------------------------------------- without listings
-
     def read_marker(self) -> None:
         """Read the marker. If it is gone, or another process uses this node's ID, trust nothing."""
         before, marker = self.marker, self._uploader.read_marker(self.id)
@@ -138,8 +136,6 @@ class Timeline:
             self._is_marker_live = self.marker is not None
             self.marker, self.marker_seen_at = marker, self._clock()
             self.owns_marker = self.has_uploaded = False
-
-    # ----------------------------------------------------------------- surveys
 
     def refresh(self) -> None:
         """Survey the timeline. Move to the newest if that has this history, or to a new one."""
@@ -262,8 +258,6 @@ class Timeline:
         self.survey, self.is_verified, self.is_ahead = survey, is_verified, not is_verified
         self._listed_index = survey.head.log_index
         self._see(survey.marker)
-
-    # ----------------------------------------------------------------- writing the marker
 
     def covers(self, index: int) -> bool:
         """Return whether a full backup up to this entry needs no new marker."""

@@ -330,9 +330,6 @@ def describe_periods(catalogs: Sequence[Catalog], unusable: Container[object] = 
     return ", ".join(texts) or "nothing"
 
 
-# How the user chooses among the histories that :mod:`anchor.backup.replay.lineage` finds.
-
-
 class AmbiguousError(ArchiveError):
     """A point may mean several histories. ``rows`` has each, and the option that selects it."""
 

@@ -14,16 +14,15 @@ if TYPE_CHECKING:
 
     from anchor.backup.locations import Location, StoredObject
 
-# Downloads the next small segments while the current one is applied.
-#
-# Six hours of changes can have 10,800 segments, so without this the latency of S3 would decide how
-# long a restore takes.
-
 MAX_OBJECTS, MAX_OBJECT_BYTES = 8, 1 << 20
 
 
 class ReadAhead:
-    """Reads a location. If an early download fails, ``read`` repeats it and raises its error."""
+    """Reads a location. If an early download fails, ``read`` repeats it and raises its error.
+
+    It downloads the next small segments while the current one is applied. Six hours of changes can
+    have 10,800 segments, so without this the latency of S3 would decide how long a restore takes.
+    """
 
     def __init__(self, location: Location, retrying: Location | None = None) -> None:
         """Only ``read`` uses ``retrying``, because a thread that waits would delay the exit."""
@@ -59,8 +58,6 @@ class ReadAhead:
             return bytes(content)
         return None
 
-
-# Lets a reader outlast a busy or briefly unreachable S3 server.
 
 MAX_SECONDS = 300.0  # without any progress
 FIRST_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.5, 15.0

@@ -208,11 +208,6 @@ def _had_revision(catalog: Catalog, revision: int) -> bool:
     return is_known and catalog.first_revision <= revision <= catalog.last_revision
 
 
-# Without continuous backup there are no timelines. A clone, a rollback or a wrong clock shows only
-# as a log index, term or revision that falls, an index that repeats with another digest, or a date
-# in the future, which says nothing about the order.
-
-
 class _State(NamedTuple):
     """A point that ``backup`` leads to. Only ordinary backups show their digest and term."""
 
@@ -245,6 +240,10 @@ def branches(
     """Split the backups up to a time into series that continue each other.
 
     ``headers`` are those of the ordinary backups. Each series is returned by its last point.
+
+    Without continuous backup there are no timelines. A clone, a rollback or a wrong clock shows
+    only as a log index, term or revision that falls, an index that repeats with another digest, or
+    a date in the future, which says nothing about the order.
     """
     states = [
         _State(point_of(each).time_ms, index_of(each), point_of(each).revision, each)

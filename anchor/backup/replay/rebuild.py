@@ -183,9 +183,6 @@ def _apply(
     return False, digest
 
 
-# The errors for a point that cannot be restored. Each says what can be restored instead.
-
-
 def outside(archive: Archive, target: Target) -> ArchiveError:
     """Return the error for a point that the archive does not have."""
     periods = describe_periods(archive.restorable, archive.unusable)

@@ -217,8 +217,6 @@ class BackupScheduler:
         is_own = archive.owns_marker if archive else self._assignment.is_first()
         return is_own and self._key_changes.is_left(len(raft.configuration.members))
 
-    # ----------------------------------------------------------------- listing the location
-
     def _refresh_listing(self) -> bool:
         """List the location; return False if it is unreadable or read-only."""
         location = self.options.location
@@ -289,8 +287,6 @@ class BackupScheduler:
                 "disk, stop it and run 'snapshot restore' with --cluster-id"
             )
             self._host.events.emit("snapshot", warning, logging.WARNING)
-
-    # ----------------------------------------------------------------- running tasks
 
     def _take_backup(self) -> None:
         """Take a backup, apply retention and run the post-backup command. Raises BackupError."""

@@ -159,8 +159,6 @@ class ResumingWatch:
         self._partial_line, self._incomplete = [], []
         return stream
 
-    # ----------------------------------------------------------------- reading
-
     async def _read(self) -> None:
         """Read the next chunk, or reconnect if there is no connection."""
         if self._stream is None:
@@ -217,8 +215,6 @@ class ResumingWatch:
             self._received_revision = int(message["revision"])
         except PARSE_ERRORS:
             raise not_anchor(self._response) from None
-
-    # ----------------------------------------------------------------- connecting
 
     async def _open(self) -> Response:
         """Open a stream at any node, after the last complete revision. Raises ClientError."""

@@ -236,8 +236,6 @@ class TickProtocol:
             detail = f"the key {self._key_text} holds other data; delete it, or choose another name"
             raise Refused("not_a_schedule", detail, 409) from None
 
-    # ----------------------------------------------------------------- reporting
-
     def _is_missed(self, time_ms: int) -> bool:
         """Return whether the grace period of a time is over, and report it if so."""
         if self._host.wall_clock_ms() - time_ms <= self._grace_ms:

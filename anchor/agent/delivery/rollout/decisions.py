@@ -145,8 +145,6 @@ class Situation:
                 return Decision(Action.WAIT, leader)
         return Decision(Action.ATTEMPT)
 
-    # --- Failures ---
-
     @cached_property
     def _failures(self) -> list[Attempt]:
         """Those that concern this host. An attempt with its name is of a process that has ended."""
@@ -233,8 +231,6 @@ class Situation:
         if self._is_running(failure.host):
             return False
         return not self._has_change_of(failure)
-
-    # --- Good versions ---
 
     @cached_property
     def _good_versions(self) -> list[Version]:
@@ -323,8 +319,6 @@ class Situation:
             revision=newest.revision, prefixes=newest.prefixes, content=newest.content,
             changed=changed, good=good.revision, good_prefixes=good.prefixes,
         )  # fmt: skip
-
-    # --- Other hosts ---
 
     def _is_running(self, name: str) -> bool:
         return any(each.host == name for each in self.statuses())

@@ -116,8 +116,6 @@ class Rollout:
         """Leave the queue and the list of hosts. No change may be running."""
         self._fleet.close()
 
-    # --- The probation ---
-
     def _count_crash(self, crashed: Version, error: str, uptime: int | None) -> Probation | None:
         def transition(state: Probation, now: int) -> Probation:
             is_new = crashed.prefixes == state.new
@@ -168,8 +166,6 @@ class Rollout:
                 if is_due and may_retry and now >= each.until + probation.PROBATION_SECONDS:
                     self._update_probation(probation.after_retry)  # No host lacks the change.
         return replace(situation, attempts=attempts, pauses=pauses, is_retry_due=is_retry_due)
-
-    # --- Observing ---
 
     def _is_settled(self, keys: Input) -> bool:
         if (self._status.state, self._status.prefixes) != (CURRENT, keys.digests):
@@ -237,8 +233,6 @@ class Rollout:
             if keys := self._keys_of(newest, version):
                 return self._target.digest_for(keys)
         return ""
-
-    # --- Acting ---
 
     def _advance(self, mirrored: Input, *, has_turn: bool) -> bool:
         """Take the next step. Return False if the host must get a turn first."""
@@ -378,8 +372,6 @@ class Rollout:
             self._fleet.finish(self._outcome)
             self._fleet.delete(self._replaced)
             self._outcome, self._replaced = None, []
-
-    # --- Reporting ---
 
     def _set_current(self, situation: Situation, *, is_proof_due: bool) -> None:
         self._good, self._fault, self._held_by = situation.host.newest, "", ""
