@@ -29,7 +29,7 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.fsm.commands import NUMBER_BYTES
-from anchor.fsm.listing import list_locks
+from anchor.fsm.locks import list_locks
 from anchor.fsm.mvcc.revision_bump import revision_after_restore
 from anchor.raft import Entry, EntryKind
 

@@ -22,7 +22,8 @@ from anchor.raft import EntryKind
 from anchor.storage.errors import StorageError
 from anchor.storage.hard_links import TableLinker
 from anchor.storage.log_replay import FailedEntry, read_entries, replay_log
-from anchor.storage.state.database import RocksState, make_checkpoint
+from anchor.storage.state.checkpoint import make_checkpoint
+from anchor.storage.state.database import RocksState
 
 if TYPE_CHECKING:
     from pathlib import Path

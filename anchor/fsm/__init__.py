@@ -209,16 +209,8 @@ from anchor.fsm.encoding.records import (
 )
 from anchor.fsm.encoding.session_records import MAX_CACHED_RESULTS, SessionInfo
 from anchor.fsm.errors import FsmError, MalformedPayloadError, MalformedStateError
-from anchor.fsm.listing import (
-    CommonPrefix,
-    ListedKey,
-    ListQuery,
-    Lock,
-    LockQueueEntry,
-    export_entries,
-    list_keys,
-    list_locks,
-)
+from anchor.fsm.listing import CommonPrefix, ListedKey, ListQuery, export_entries, list_keys
+from anchor.fsm.locks import Lock, LockQueueEntry, list_locks
 from anchor.fsm.machine import StateMachine, read_position
 from anchor.fsm.mvcc.changed_keys import ChangedKeys
 from anchor.fsm.mvcc.records import Change

@@ -67,16 +67,11 @@ from anchor.node.reads.queries import Reads
 from anchor.node.reads.scanner import Scanner
 from anchor.node.reads.usage import UsageMeter
 from anchor.node.requests.forwarding import Forwarding
-from anchor.node.requests.group_commit import (
-    QUIET_SECONDS,
-    GroupCommitPolicy,
-    IdleFlushPolicy,
-    IntervalPolicy,
-    SharedRounds,
-    WanPipelining,
-)
+from anchor.node.requests.group_commit import QUIET_SECONDS, GroupCommitPolicy, IdleFlushPolicy
 from anchor.node.requests.pipeline import RequestPipeline
 from anchor.node.requests.request import BlockingCalls
+from anchor.node.requests.shared_rounds import SharedRounds
+from anchor.node.requests.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.node.store import Admin, NodeState, Store

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from anchor.event_loop import aligned_timers
 from anchor.event_loop.yielding import note_write, yield_to_loop
-from anchor.node.recorders.timing import Timeline
+from anchor.node.recorders.timeline import Timeline
 from anchor.raft import Role
 from anchor.replica.errors import Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE

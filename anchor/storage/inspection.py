@@ -24,12 +24,10 @@ from anchor.storage.errors import (
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.stable import DIRECTORY_FORMAT, Identity
-from anchor.storage.rocksdb_files import (
-    DATA_SUFFIXES,
-    check_checksums,
-    check_write_ahead_logs,
-    current_manifest,
-)
+from anchor.storage.rocksdb_files import DATA_SUFFIXES
+from anchor.storage.rocksdb_files.framing import check_checksums
+from anchor.storage.rocksdb_files.manifest import current_manifest
+from anchor.storage.rocksdb_files.write_ahead_logs import check_write_ahead_logs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

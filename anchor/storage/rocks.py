@@ -4,7 +4,7 @@ The binding holds the GIL in ``write``, ``get`` and ``create_checkpoint``, and r
 ``flush_wal``, ``flush``, ``compact_range`` and ``close``. A write is therefore never synchronous.
 It goes to the page cache (a few µs, non-blocking), and is made durable by ``flush_wal`` in a native
 thread or by the kernel (:mod:`anchor.storage.log.kernel_sync`). Checkpoints bypass the binding
-(:mod:`anchor.storage.state.database`).
+(:mod:`anchor.storage.state.checkpoint`).
 
 For the same reason RocksDB must never stall a write until a flush or compaction has finished: that
 would freeze the whole process. Its stall thresholds are out of reach, and the caller keeps the
@@ -39,7 +39,9 @@ from rocksdict import (
 from anchor.fsm import prefix_end
 from anchor.storage.disk_space import is_large, is_small
 from anchor.storage.errors import DiskFullError, translate
-from anchor.storage.rocksdb_files import DATA_SUFFIXES, check_kinds, current_manifest
+from anchor.storage.rocksdb_files import DATA_SUFFIXES
+from anchor.storage.rocksdb_files.framing import check_kinds
+from anchor.storage.rocksdb_files.manifest import current_manifest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -257,7 +259,7 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
     """Open a generation of the state. Blocking."""
     options, sizes = _database_options(), sizes_on(path.parent)
     options.create_if_missing(create)
-    # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.state.database).
+    # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.state.checkpoint).
     options.set_max_manifest_file_size(_MEBIBYTE // 8)
     _configure_memtables(options, size_bytes=sizes.state_buffer_bytes)
     _configure_levels(options, sizes)

@@ -6,7 +6,7 @@ Theory of operation
 The node acknowledges only synced writes, so it may discard everything from the first incomplete
 record on, provided that record was never synced. It discards a tail only if both of these hold:
 
-1. The damage has the shape of unwritten sectors (:mod:`~anchor.storage.rocksdb_files`).
+1. The damage has the shape of unwritten sectors (:mod:`~anchor.storage.rocksdb_files.tails`).
 2. Without the tail, the directory still has every write that is known to have been synced. The
    evidence is the sync mark, the receipts in the write-ahead logs, including those behind the
    hole (:mod:`~anchor.storage.log.sync_receipts`), and the applied index of the state.
@@ -40,7 +40,8 @@ from anchor.storage.inspection import (
 )
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.rocks_log import RocksLog
-from anchor.storage.rocksdb_files import DATA_SUFFIXES, Tail, find_tails
+from anchor.storage.rocksdb_files import DATA_SUFFIXES
+from anchor.storage.rocksdb_files.tails import Tail, find_tails
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
 from anchor.system.fsync import sync_file

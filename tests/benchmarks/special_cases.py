@@ -48,7 +48,7 @@ class SpecialCase(NamedTuple):
 
 SPECIAL_CASES = {
     "shared-rounds": SpecialCase(
-        "anchor/node/requests/group_commit.py",
+        "anchor/node/requests/shared_rounds.py",
         "return writes > 1 or bool(self._arrived)",
         "return False",
         ("put", "update"),

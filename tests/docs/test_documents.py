@@ -11,7 +11,7 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.usage import manual
-from anchor.node.monitoring.metrics import SECTIONS
+from anchor.node.monitoring.metric_definitions import SECTIONS
 from anchor.testing import plugin
 from tests.agent.discovery.page import COMMANDS as DISCOVERY_COMMANDS
 from tests.docs import reference

@@ -5,12 +5,12 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.node.reads.scanner import RangeCounter
+from anchor.node.reads.range_counter import RangeCounter
 
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
     from anchor.fsm.listing import IterableStore
-    from anchor.node.reads.scanner import Steps
+    from anchor.node.reads.range_counter import Steps
 
 _T = TypeVar("_T")
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from prometheus_client import ProcessCollector
 
-from anchor.node.monitoring.metrics import SECTIONS
+from anchor.node.monitoring.metric_definitions import SECTIONS
 from tests.packaging.built_file import ROOT
 from tests.support.programs.prometheus import promtool
 

@@ -16,11 +16,11 @@ THRESHOLDS = {
     "anchor.etcd.responses.large": {"_MAX_RECORDS_PER_STEP": 16},
     "anchor.etcd.responses.sorting": {"WINDOW_BYTES": 32 << 10, "MAX_WINDOW_KEYS": 16},
     "anchor.etcd.services.kv": {"_PART_KEYS": 32},
-    "anchor.etcd.services.range": {"MAX_REFRESHED_KEYS": 16, "_MAX_STEPS_AT_ONCE": 40},
+    "anchor.etcd.services.range_caches": {"MAX_REFRESHED_KEYS": 16, "_MAX_STEPS_AT_ONCE": 40},
     "anchor.etcd.services.range_source": {"_MAX_LOOKUPS": 16},
     "anchor.etcd.services.watch": {"MAX_UNSENT_BYTES": 2048},  # at most ``unsynced._PAGED_BYTES``
     "anchor.etcd.services.watch_events": {"RESPONSE_BYTES": 2048, "FRAGMENT_BYTES": 4096},
-    "anchor.etcd.services.watcher": {"CHUNK_BYTES": 512, "_MAX_CHUNK_BYTES": 1024},
+    "anchor.etcd.services.watch_sender": {"CHUNK_BYTES": 512, "_MAX_CHUNK_BYTES": 1024},
     "anchor.fsm.apply.batch": {"MIN_BULK_WRITES": 16},
     "anchor.fsm.apply.expiry": {
         "MAX_DELETED_AT_ONCE": (LARGE_LEASE_KEYS, 4096),

@@ -21,14 +21,9 @@ from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.log.raft_database import RaftDatabase, WriteCounts
 from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.log.sync_receipts import encode_receipt
-from anchor.storage.rocksdb_files import (
-    BLOCK_BYTES,
-    HEADER,
-    SECTOR_BYTES,
-    Tail,
-    current_manifest,
-    find_tails,
-)
+from anchor.storage.rocksdb_files.framing import BLOCK_BYTES, HEADER
+from anchor.storage.rocksdb_files.manifest import current_manifest
+from anchor.storage.rocksdb_files.tails import SECTOR_BYTES, Tail, find_tails
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
 from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, put, zero
 from tests.support.plugins.tiers import UNSUPPORTED

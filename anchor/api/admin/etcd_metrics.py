@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, cast
 from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd.errors import Code
 from anchor.etcd.services.cluster import ETCD_VERSION
-from anchor.node.monitoring.metrics import METRICS, PREFIX, Family, Metric
+from anchor.node.monitoring.metric_definitions import METRICS, PREFIX, Metric
+from anchor.node.monitoring.metrics import Family
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping

@@ -16,6 +16,7 @@ when the client cancels the call or disconnects.
 ``connection.py``       reads one client's socket and admits its calls; lists the limits
 ``flow_control.py``     receive windows, and the memory of requests
 ``writer.py``           sends responses fairly, at the speed at which the client reads them
+``response_memory.py``  the memory of responses that the client has yet to read
 ``resources.py``        the memory budgets that all connections share, and the write throttle
 ``call.py``             the state of one call
 ``request_head.py``     validates and parses the headers of a request

@@ -3,7 +3,7 @@
 Limits per client
 =================
 
-- :mod:`.flow_control` bounds the memory of requests, and :mod:`.writer` that of responses.
+- :mod:`.flow_control` bounds the memory of requests, and :mod:`.response_memory` that of responses.
 - While the socket is full, calls wait before they send more. If the client provokes more than
   ``_PAUSE_READING_BYTES`` of control frames meanwhile, the node stops reading from it.
 - A client may have about ``MAX_STREAMS`` unary calls at once, including cancelled ones that still
@@ -28,7 +28,7 @@ from anchor.etcd.grpc.flow_control import CONNECTION_WINDOW, STREAM_WINDOW, Rece
 from anchor.etcd.grpc.read_turns import BEHIND_SECONDS
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE, RejectedBody
 from anchor.etcd.grpc.request_head import MAX_HEADER_BYTES, parse_request_headers
-from anchor.etcd.grpc.writer import ResponseMemory
+from anchor.etcd.grpc.response_memory import ResponseMemory
 from anchor.event_loop.internal_errors import report
 from anchor.event_loop.yielding import MIN_SLEEP_SECONDS, YIELD_INTERVAL_SECONDS
 from anchor.http2 import frames

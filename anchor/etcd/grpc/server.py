@@ -33,7 +33,7 @@ from anchor.etcd.grpc.request_body import (
     parse_request,
 )
 from anchor.etcd.grpc.resources import TOO_MANY, NodeResources
-from anchor.etcd.grpc.writer import CHUNK_BYTES, is_read_only
+from anchor.etcd.grpc.response_memory import CHUNK_BYTES, is_read_only
 from anchor.etcd.methods import AUTH_METHODS, METHODS, READ_METHODS, WAITING_METHODS
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage
@@ -521,7 +521,7 @@ class GrpcServer:
 
 
 class _StreamSender:
-    """The ``send`` argument of a streaming handler: see ``services.watcher.Send``."""
+    """The ``send`` argument of a streaming handler: see ``services.watch_sender.Send``."""
 
     __slots__ = ("_call", "_connection", "try_send")
 

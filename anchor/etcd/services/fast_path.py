@@ -24,13 +24,13 @@ from anchor.etcd.services.lease import lease_expiry
 from anchor.etcd.services.range import check_range
 from anchor.etcd.services.short_responses import LongRanges, ShortResponse, encode_updated
 from anchor.etcd.services.txn import (
-    TxnResponseBuilder,
     is_serializable,
     iter_ranges,
     to_transaction,
     to_update_command,
     writes_with_prev_kv,
 )
+from anchor.etcd.services.txn_response import TxnResponseBuilder
 from anchor.etcd.txn_limits import parse_txn
 from anchor.event_loop.internal_errors import CLIENT_MESSAGE, report
 from anchor.event_loop.request_trace import (

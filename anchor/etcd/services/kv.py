@@ -19,7 +19,6 @@ from anchor.etcd.responses.previous_values import PreviousValues, replaced_at
 from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.range_source import RangeSource, RevisionAdvancedError
 from anchor.etcd.services.txn import (
-    TxnResponseBuilder,
     is_serializable,
     iter_puts,
     to_delete_operation,
@@ -27,6 +26,7 @@ from anchor.etcd.services.txn import (
     to_transaction,
     writes_with_prev_kv,
 )
+from anchor.etcd.services.txn_response import TxnResponseBuilder
 from anchor.etcd.services.watch_events import scope_to_authorize
 from anchor.event_loop.request_trace import current_requester, note_keys
 from anchor.event_loop.yielding import yield_fairly

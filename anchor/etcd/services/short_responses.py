@@ -2,8 +2,8 @@
 
 Whatever its options, such a response needs no greenlet, snapshot or budget, and no protobuf
 objects. Each public method returns the fields that follow the header. It returns None if the
-response is long, or if reading it could block or fail. ``range.py`` and ``txn.py`` then build it
-instead, and the tests compare the two.
+response is long, or if reading it could block or fail. ``range.py`` and ``txn_response.py`` then
+build it instead, and the tests compare the two.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.responses.key_values import encode_key_values, with_tag, without_values
 from anchor.etcd.responses.sorting import rank_function
-from anchor.etcd.services.range import MIN_CACHED_KEYS, is_keys_only, revision_filter
+from anchor.etcd.services.range import is_keys_only, revision_filter
+from anchor.etcd.services.range_caches import MIN_CACHED_KEYS
 from anchor.fsm import DeleteRange, Put, Range, Result, decode_counts, key_range_of
 from anchor.fsm.apply.txn import matches
 from anchor.fsm.encoding.fast_path import varint

@@ -30,14 +30,8 @@ from anchor.etcd.error_mapping import cancel_reason, denial_to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.require_leader import UNREACHABLE_REVISION
 from anchor.etcd.services.watch_events import batch_at, parse_watch_request, scope_to_authorize
-from anchor.etcd.services.watcher import (
-    ALL_WATCHES,
-    EventSender,
-    ProgressReporter,
-    QueuedEvents,
-    SharedResponses,
-    Watcher,
-)
+from anchor.etcd.services.watch_sender import EventSender, QueuedEvents, SharedResponses
+from anchor.etcd.services.watcher import ALL_WATCHES, ProgressReporter, Watcher
 from anchor.event_loop.internal_errors import CLIENT_MESSAGE, report
 from anchor.event_loop.request_trace import client_address, spawn_with_context
 from anchor.event_loop.yielding import Yielder
@@ -54,9 +48,9 @@ if TYPE_CHECKING:
 
     from anchor.etcd.context import ServiceContext
     from anchor.etcd.services.watch_events import EventFormat
-    from anchor.etcd.services.watcher import Send
+    from anchor.etcd.services.watch_sender import Send
     from anchor.node.watch.fan_out import WatchScope
-    from anchor.node.watch.unsynced import Payload
+    from anchor.node.watch.paged_payload import Payload
 
 MAX_UNSENT_BYTES = 64 << 10
 """This many bytes of events may be queued for a client, or a reference to one larger payload."""

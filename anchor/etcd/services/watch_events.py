@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from anchor.fsm import Change
-    from anchor.node.watch.unsynced import Payload
+    from anchor.node.watch.paged_payload import Payload
 
 OPEN_RANGE_END = b"\0"
 """The ``range_end`` of an open-ended range."""

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 from gevent.event import AsyncResult
 from gevent.lock import BoundedSemaphore
 
+from anchor.node.diskspace.compactor import StateCompactor
 from anchor.node.diskspace.history_trim import HistoryTrimmer
 from anchor.node.diskspace.monitor import DirectorySize, DiskSpaceMonitor
 from anchor.node.diskspace.quota import QuotaThrottle, QuotaUsage, rough_data_bytes
 from anchor.node.diskspace.quota_reserve import QuotaReserve
-from anchor.node.diskspace.reclaim import SpaceReclaimer, StateCompactor
+from anchor.node.diskspace.reclaim import SpaceReclaimer
 from anchor.node.diskspace.wal_guard import WriteAheadLogGuard
 from anchor.raft import Role
 from anchor.replica.errors import DiskFull, NodeError, Stopping

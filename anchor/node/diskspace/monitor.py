@@ -17,7 +17,7 @@ The quota applies to the compressed size of the current records, without the his
 quota, only deletions and what :mod:`anchor.node.diskspace.quota_reserve` admits are accepted. Each
 node checks its own data when it admits a request; the quota is not part of the state machine.
 :mod:`anchor.node.diskspace.quota` measures the data and limits the overshoot.
-:mod:`anchor.node.diskspace.reclaim` frees the space of deleted data.
+:mod:`.reclaim` and :mod:`.compactor` free the space of deleted data.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Bootstrapping and joining a cluster, changing its members, and leadership transfer.
 
 A node without data follows ``bootstrap_expect.py`` with ``--bootstrap-expect``, ``join.py`` with
-only ``--peers``, and ``single_node.py`` with neither. ``remove.py`` and
+only ``--peers``, and ``single_node.py`` with neither. ``removal_check.py`` and
 ``stale_directory.py`` check that a node with data still belongs to its cluster.
 ``invitation.py`` brings in a node that an operator adds.
 

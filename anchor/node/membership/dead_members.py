@@ -28,7 +28,7 @@ The conditions are stricter than for a removal by an operator:
    (:mod:`anchor.node.membership.replacement`).
 
 A replaced voter is removed first, and otherwise the member that has been silent longest. If it
-returns, it rejoins while its place is vacant (:mod:`anchor.node.membership.remove`).
+returns, it rejoins while its place is vacant (:mod:`anchor.node.membership.removal_check`).
 """
 
 from __future__ import annotations

@@ -14,15 +14,17 @@ from anchor.event_loop import aligned_timers
 from anchor.node.membership.add import MemberAdder
 from anchor.node.membership.addresses import AddressAnnouncer, check_plans_enabled
 from anchor.node.membership.auto_replace import AutoReplaceCheck
+from anchor.node.membership.bootstrap_state import BootstrapState
 from anchor.node.membership.coordinator import ChangeCoordinator, call_leader
 from anchor.node.membership.corruption_check import CorruptionCheck
 from anchor.node.membership.dead_members import DeadMemberRemover
 from anchor.node.membership.invitation import Inviter
-from anchor.node.membership.join import BootstrapState, Joiner
+from anchor.node.membership.join import Joiner
 from anchor.node.membership.joint_change import JointChange
 from anchor.node.membership.leader_transfer import POLL_SECONDS, LeaderTransfer
 from anchor.node.membership.protocol_version import ProtocolNegotiator
-from anchor.node.membership.remove import MemberRemover, RemovalCheck
+from anchor.node.membership.removal_check import RemovalCheck
+from anchor.node.membership.remove import MemberRemover
 from anchor.node.membership.replacement import NewVoterCheck
 from anchor.node.membership.single_node import SingleNodeGuard
 from anchor.node.membership.stale_directory import warn_about_lost_entries

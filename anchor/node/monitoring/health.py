@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.text import counted
-from anchor.node.membership.join import describe_join_state
+from anchor.node.membership.bootstrap_state import describe_join_state
 from anchor.node.membership.views import role_of
 from anchor.node.witness_status import leaderless_reason
 from anchor.raft import FreeSpace

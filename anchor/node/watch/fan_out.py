@@ -89,7 +89,7 @@ class WatchFormat(Protocol):
     def page(self, changes: Sequence[Change], *, is_first: bool, is_last: bool) -> bytes:
         """Encode a few changes of a revision that is too large for ``changes``.
 
-        The flags give the position among the pages that are not empty. See :mod:`.unsynced`.
+        The flags give the position among the pages that are not empty. See :mod:`.paged_payload`.
         """
 
     def head(self, revision: int, size: int) -> bytes:

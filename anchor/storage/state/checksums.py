@@ -23,7 +23,8 @@ from xxhash import xxh3_64_intdigest
 from anchor.fsm.encoding.fast_path import read_varint
 from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, translate_os
-from anchor.storage.rocksdb_files import check_checksums, current_manifest
+from anchor.storage.rocksdb_files.framing import check_checksums
+from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.state import blobs
 from anchor.storage.state.database import RocksState
 

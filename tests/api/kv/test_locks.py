@@ -9,7 +9,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.fsm.listing import MAX_VALUE_BYTES
+from anchor.fsm.locks import MAX_VALUE_BYTES
 from anchor.node.consistency import Consistency
 from tests.api.kv.support import open_session, put
 from tests.api.users import as_plain_node

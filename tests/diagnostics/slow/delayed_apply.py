@@ -14,7 +14,7 @@ from pathlib import Path
 
 from anchor.__main__ import main
 from anchor.fsm import StateMachine
-from anchor.node.requests import group_commit
+from anchor.node.requests import wan_pipelining
 
 _apply, _sleep = StateMachine.apply, time.sleep  # gevent's replacement would not block
 
@@ -26,5 +26,5 @@ def _delayed_apply(machine, entries):
 
 if __name__ == "__main__":
     StateMachine.apply = _delayed_apply
-    group_commit.FAR_SECONDS = math.inf
+    wan_pipelining.FAR_SECONDS = math.inf
     sys.exit(main())

@@ -19,7 +19,7 @@ from anchor.node.recorders.slow_requests import (
     SlowRecorder,
     SlowRequest,
 )
-from anchor.node.recorders.timing import MAX_CHANGES, Timeline
+from anchor.node.recorders.timeline import MAX_CHANGES, Timeline
 from anchor.settings import MAX_KEY_BYTES
 from tests.support.waiting import run_until
 

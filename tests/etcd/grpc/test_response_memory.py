@@ -6,7 +6,7 @@ import struct
 
 import gevent
 
-from anchor.etcd.grpc.writer import CONNECTION_RESPONSE_BYTES
+from anchor.etcd.grpc.response_memory import CONNECTION_RESPONSE_BYTES
 from tests.etcd.grpc.raw_client import SETTINGS, frame
 from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
 from tests.support.waiting import run_until

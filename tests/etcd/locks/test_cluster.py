@@ -7,7 +7,7 @@ import pytest
 
 from anchor.client import Client, Locked
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.services.locks import MAX_WAITING_BYTES
+from anchor.etcd.services.lock_waiters import MAX_WAITING_BYTES
 from tests.cluster.processes import running_cluster
 from tests.etcd.locks.clients import GrpcClient, JsonClient, await_queue, enqueue
 from tests.support.waiting import eventually

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.services import txn
+from anchor.etcd.services import txn_response
 from anchor.etcd.services.range import build_range_response
 from anchor.event_loop import yielding
 from anchor.fsm import MAX_SCANNED_KEYS, encode_put
@@ -130,14 +130,14 @@ def test_transaction_reads_one_revision_despite_a_concurrent_compaction(
     _put_many(node, 2000)
 
     def read_then_compact(*arguments: Any) -> object:
-        monkeypatch.setattr(txn, "build_range_response", build_range_response)
+        monkeypatch.setattr(txn_response, "build_range_response", build_range_response)
         response = build_range_response(*arguments)
         for value in (b"later", b"latest"):
             service.put(pb.PutRequest(key=b"000000", value=value))
         service.compact(pb.CompactionRequest(revision=node.state.revision))
         return response
 
-    monkeypatch.setattr(txn, "build_range_response", read_then_compact)
+    monkeypatch.setattr(txn_response, "build_range_response", read_then_compact)
     request = pb.TxnRequest()
     for _ in range(2):
         request.success.add().request_range.CopyFrom(pb.RangeRequest(key=ALL, range_end=ALL))

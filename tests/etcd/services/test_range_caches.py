@@ -11,14 +11,14 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.responses import large, previous_values
-from anchor.etcd.services import range as ranges
-from anchor.etcd.services.locks import Queues
+from anchor.etcd.services import range_caches
+from anchor.etcd.services.lock_waiters import Queues
 from anchor.event_loop.yielding import Yielder
 from anchor.fsm import reads
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
-from anchor.node.reads import caches, context, snapshot
 from anchor.node.reads import caches as range_cache
+from anchor.node.reads import context, creation_order, snapshot
 from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.etcd.services.support import delete, put
@@ -131,10 +131,10 @@ class Model:
 def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch, seed):
     monkeypatch.setattr(reads, "BATCH_BYTES", 3000)
     monkeypatch.setattr(reads, "MIN_SCAN_KEYS", 3)
-    monkeypatch.setattr(ranges, "MIN_CACHED_KEYS", 2)
+    monkeypatch.setattr(range_caches, "MIN_CACHED_KEYS", 2)
     monkeypatch.setattr(range_cache, "MAX_JOINED_KEYS", 8)
-    monkeypatch.setattr(ranges, "MIN_INDEXED_KEYS", 2)
-    monkeypatch.setattr(caches, "MAX_DELETED_KEYS", 3)
+    monkeypatch.setattr(range_caches, "MIN_INDEXED_KEYS", 2)
+    monkeypatch.setattr(creation_order, "MAX_DELETED_KEYS", 3)
     monkeypatch.setattr(expiry, "MAX_DELETED_AT_ONCE", AttachedKeys(8, 1 << 20))
     if seed % 2:
         monkeypatch.setattr(reads, "MAX_RANGE_KEYS", 12)
@@ -180,13 +180,13 @@ def test_lists_agree_with_a_model_whatever_happens_while_they_yield(
     monkeypatch.setattr(reads, "BATCH_BYTES", 5000)
     monkeypatch.setattr(reads, "MAX_RANGE_KEYS", 12)
     monkeypatch.setattr(range_cache, "MAX_JOINED_KEYS", 12)
-    monkeypatch.setattr(ranges, "MIN_CACHED_KEYS", 2)
-    monkeypatch.setattr(ranges, "MAX_STALE_KEYS", 4)
+    monkeypatch.setattr(range_caches, "MIN_CACHED_KEYS", 2)
+    monkeypatch.setattr(range_caches, "MAX_STALE_KEYS", 4)
     monkeypatch.setattr(large, "INLINE_BYTES", 500)
     monkeypatch.setattr(previous_values, "INLINE_BYTES", 500)
     monkeypatch.setattr(context, "MAX_CACHED_BYTES", 2000)
     if seed % 2:
-        monkeypatch.setattr(ranges, "MAX_REFRESHED_BYTES", 1000)
+        monkeypatch.setattr(range_caches, "MAX_REFRESHED_BYTES", 1000)
         monkeypatch.setattr(expiry, "MAX_DELETED_AT_ONCE", AttachedKeys(8, 1 << 20))
         monkeypatch.setattr(SPARE_BYTES, "limit", 15_000)
     rng, lister = random.Random(seed), gevent.getcurrent()
@@ -235,7 +235,9 @@ def test_a_block_whose_values_grow_is_split(node, service, value_bytes):
     fill(service, 125)
     for first in range(0, 80, 10):
         service.range(pb.RangeRequest(**WHOLE))
-        assert max(len(each.data) for each in blocks_of(node)) < 2 * ranges.MAX_REFRESHED_BYTES
+        assert (
+            max(len(each.data) for each in blocks_of(node)) < 2 * range_caches.MAX_REFRESHED_BYTES
+        )
         puts = [put(b"c/%04d" % (first + each), bytes(value_bytes)) for each in range(10)]
         service.txn(pb.TxnRequest(success=puts))
     assert SPARE_BYTES.used == sum(block.size_bytes for block in blocks_of(node))

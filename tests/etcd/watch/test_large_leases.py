@@ -8,7 +8,7 @@ import pytest
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.etcd.services.watch_events import EventFormat, batch_at
 from anchor.fsm import CloseSession, Compact, Lifetime, OpenSession, StateMachine, Write, session_id
-from anchor.node.watch import unsynced
+from anchor.node.watch import paged_payload
 from anchor.node.watch.fan_out import WatchHub, WatchScope
 from anchor.node.watch.unsynced import ChunkCache
 from anchor.replica.errors import Compacted
@@ -47,7 +47,7 @@ def payload_of(machine, scope, encoder):
     ],
 )
 def test_slices_of_pages_equal_the_payload_of_a_small_lease(scope, encoder, monkeypatch):
-    monkeypatch.setattr(unsynced, "MAX_CACHED_PAGE_BYTES", 1)
+    monkeypatch.setattr(paged_payload, "MAX_CACHED_PAGE_BYTES", 1)
     expected = payload_of(after_revocation()[0], scope, encoder)
     with purging_all_sessions():
         machine, store = after_revocation()

@@ -28,7 +28,7 @@ from anchor.fsm.mvcc import changed_keys, key_counts, weighted_keys
 from anchor.fsm.mvcc.changed_keys import ChangedKeysCache
 from anchor.fsm.mvcc.weighted_keys import WeightedKeys
 from anchor.fsm.queries import HistorySource
-from anchor.node.reads import scanner, snapshot
+from anchor.node.reads import range_counter, snapshot
 from tests.fsm.counting import counter_of, finish
 from tests.fsm.driver import Driver
 from tests.fsm.mvcc.revocations import apply_all, entry
@@ -272,7 +272,7 @@ def test_a_count_that_cannot_keep_up_with_the_writes_leaves_the_range_to_a_scan(
     assert finish(counter.count((b"", None), revision)) == 2  # This builds the index.
     write_separately(driver, 50)
     steps = counter.count((b"", None), revision)
-    for _ in range(1 + scanner.MAX_LAGGING_STEPS):
+    for _ in range(1 + range_counter.MAX_LAGGING_STEPS):
         next(steps)
         write_separately(driver, 40)
     assert finish(steps) is None

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.remove import parse_report
+from anchor.node.membership.removal_check import parse_report
 from anchor.raft import Message
 from anchor.storage import checked_file
 from anchor.transport import (

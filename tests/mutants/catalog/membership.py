@@ -195,7 +195,7 @@ MEMBERSHIP = (
     Mutant(
         "restored-node-writes-alone",
         "a restored node acknowledges writes before the expected members vote",
-        "node/membership/join.py",
+        "node/membership/bootstrap_state.py",
         "is_growing = self._directory.identity.restored or (",
         "is_growing = (",
         Tested(

@@ -16,7 +16,7 @@ STORAGE = (
     Mutant(
         "sync-of-one-log-of-two",
         "data in an earlier write-ahead log is reported as durable after syncing only the newest",
-        "storage/rocksdb_files.py",
+        "storage/rocksdb_files/write_ahead_logs.py",
         "self._first <= number + 1 and",
         "self._first and",
         Tested(
@@ -47,7 +47,7 @@ STORAGE = (
     Mutant(
         "torn-tail-rejected",
         "a node stays down after a power cut left a zero-filled page in an unsynced record",
-        "storage/rocksdb_files.py",
+        "storage/rocksdb_files/tails.py",
         "if content.count(0, start, stop) == stop - start:",
         "if content.count(0, start) == len(content) - start:",
         Tested(
@@ -80,7 +80,7 @@ STORAGE = (
     Mutant(
         "checkpoint-lacks-blob-files",
         "a snapshot has no large values",
-        "storage/state/database.py",
+        "storage/state/checkpoint.py",
         "for number in parsed.blob_files}",
         "for number in ()}",
         Tested(

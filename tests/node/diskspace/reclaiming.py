@@ -14,11 +14,8 @@ from anchor.fsm import (
     encode_put,
     revisions_suffix,
 )
-from anchor.node.diskspace.reclaim import (
-    CHECK_SECONDS,
-    SpaceReclaimer,
-    StateCompactor,
-)
+from anchor.node.diskspace.compactor import StateCompactor
+from anchor.node.diskspace.reclaim import CHECK_SECONDS, SpaceReclaimer
 from anchor.raft import Entry, EntryKind
 from tests.node.snapshots.harness import Member
 

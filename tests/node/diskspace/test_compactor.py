@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
-from anchor.node.diskspace.reclaim import HISTORY_THRESHOLD_BYTES, PAUSE_SECONDS, StateCompactor
+from anchor.node.diskspace.compactor import HISTORY_THRESHOLD_BYTES, PAUSE_SECONDS, StateCompactor
 from anchor.node.snapshots.snapshots import MAX_REST_SECONDS
 from anchor.storage.rocks import ORDINARY
 

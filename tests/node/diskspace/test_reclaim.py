@@ -17,7 +17,7 @@ from anchor.fsm import (
     encode_put,
     session_id,
 )
-from anchor.node.diskspace import reclaim
+from anchor.node.diskspace import compactor, reclaim
 from anchor.node.diskspace.reclaim import (
     CHECK_SECONDS,
     MAX_WAIT_SECONDS,
@@ -132,7 +132,7 @@ def test_a_snapshot_of_replaced_tables_goes_once_no_member_needs_it(node: Node) 
 def blob_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
     """Return a node whose values are all in one blob file."""
     monkeypatch.setattr(reclaim, "MIN_GAIN_BYTES", VALUE_BYTES // 2)
-    monkeypatch.setattr(reclaim, "HISTORY_THRESHOLD_BYTES", VALUE_BYTES)
+    monkeypatch.setattr(compactor, "HISTORY_THRESHOLD_BYTES", VALUE_BYTES)
     monkeypatch.setattr(snapshots_module, "MIN_TAIL_BYTES", 0)
     with opened(tmp_path / "d") as directory:
         node = Node(directory)

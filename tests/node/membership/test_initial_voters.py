@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.node.dependencies import JoinOptions
-from anchor.node.membership.join import BootstrapState
+from anchor.node.membership.bootstrap_state import BootstrapState
 from anchor.raft import Member, NotReady, Raft
 from anchor.storage import DataDirectory
 from tests.raft.harness import Cluster

@@ -11,7 +11,7 @@ import pytest
 
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
-from anchor.node.membership.remove import (
+from anchor.node.membership.removal_check import (
     ConfigurationReport,
     RemovalCheck,
     parse_report,

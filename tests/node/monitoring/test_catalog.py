@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.node.monitoring.metrics import METRICS, SECTIONS
+from anchor.node.monitoring.metric_definitions import METRICS, SECTIONS
 from anchor.node.recorders.timing import Histogram
 from tests.diagnostics.doctor.reports import witness_field
 from tests.node.monitoring.fake_node import FakeNode

@@ -9,12 +9,8 @@ from functools import partial
 
 import pytest
 
-from anchor.node.requests.group_commit import (
-    MAX_HELD_BYTES,
-    MAX_WAIT_SECONDS,
-    QUIET_SECONDS,
-    SharedRounds,
-)
+from anchor.node.requests.group_commit import MAX_WAIT_SECONDS, QUIET_SECONDS
+from anchor.node.requests.shared_rounds import MAX_HELD_BYTES, SharedRounds
 from anchor.replica.batch_policy import IMMEDIATE
 
 ROUND_SECONDS = 0.004

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, MAX_TRACKED_PROPOSALS
-from anchor.node.requests.group_commit import (
+from anchor.node.requests.wan_pipelining import (
     MAX_ROUNDS,
     MIN_INTERVAL_SECONDS,
     IntervalPolicy,

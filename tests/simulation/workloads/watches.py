@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.api.kv.watch_format import ChangeFormat, value_fields
 from anchor.fsm import KEY_PREFIX, RevokedChanges
 from anchor.node.watch.fan_out import WatchScope, watched_range
-from anchor.node.watch.unsynced import PageCache, PagedPayload
+from anchor.node.watch.paged_payload import PageCache, PagedPayload
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
 from tests.simulation.world.network import LOCAL_LATENCY_MS

@@ -19,7 +19,7 @@ from anchor.node.membership.promotion import promote
 from anchor.node.membership.single_node import LISTEN_SECONDS, Step
 from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.node.requests.forwarding import Forwarding
-from anchor.node.requests.group_commit import IntervalPolicy, WanPipelining
+from anchor.node.requests.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.snapshots.snapshots import Thresholds, stagger_of
 from anchor.node.startup import LEASE_SHARE
 from anchor.node.watch.fan_out import WatchHub

@@ -1,6 +1,6 @@
 """Finding the newest write-ahead log while RocksDB creates and deletes logs."""
 
-from anchor.storage.rocksdb_files import CurrentLog
+from anchor.storage.rocksdb_files.write_ahead_logs import CurrentLog
 
 
 def test_a_log_that_is_deleted_after_the_listing_is_not_used(tmp_path):

@@ -19,12 +19,7 @@ from anchor.storage import CorruptionError
 from anchor.storage.inspection import inspect_raft_database
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.sync_mark import SyncMark
-from anchor.storage.rocksdb_files import (
-    BLOCK_BYTES,
-    check_checksums,
-    masked_crc,
-    records,
-)
+from anchor.storage.rocksdb_files.framing import BLOCK_BYTES, check_checksums, masked_crc, records
 from tests.storage.builders import (
     NODE_ID,
     as_after_a_crash,

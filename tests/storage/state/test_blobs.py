@@ -12,7 +12,7 @@ import pytest
 from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState, rocks
 from anchor.storage.hard_links import TableLinker
-from anchor.storage.rocksdb_files import current_manifest, read_manifest
+from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifest
 from anchor.storage.state import blobs
 from anchor.storage.state.blobs import BlobFile, GarbagePolicy
 from anchor.storage.state.database import BulkState

@@ -13,8 +13,9 @@ import pytest
 
 from anchor.fsm import StateMachine, Write
 from anchor.fsm.mvcc.records import history_key, tombstone_key
-from anchor.storage import CorruptionError, RocksState, StorageError, rocksdb_files
-from anchor.storage.state import database
+from anchor.storage import CorruptionError, RocksState, StorageError
+from anchor.storage.rocksdb_files.manifest import read_manifest
+from anchor.storage.state import checkpoint, database
 from anchor.system import cgroup_limits
 from tests.fsm.entries import command, entry_of, put
 from tests.storage.builders import copy_at_rest, table_linker
@@ -139,13 +140,13 @@ def test_checkpoint_retries_if_a_table_was_replaced_and_names_a_lost_one(
         state.flush()
 
     def read_and_compact(path: Path) -> object:
-        monkeypatch.setattr(database, "read_manifest", rocksdb_files.read_manifest)
-        parsed = rocksdb_files.read_manifest(path)
+        monkeypatch.setattr(checkpoint, "read_manifest", read_manifest)
+        parsed = read_manifest(path)
         state.compact()
         eventually("the old tables are gone", lambda: len(list(state.path.glob("*.sst"))) == 1)
         return parsed
 
-    monkeypatch.setattr(database, "read_manifest", read_and_compact)
+    monkeypatch.setattr(checkpoint, "read_manifest", read_and_compact)
     state.checkpoint(tmp_path / "checkpoint", table_linker())
     copy = RocksState(tmp_path / "checkpoint", read_only=True)
     assert list(copy.iterate(b"")) == [(b"a", b"2"), (b"b", b"2")]

@@ -1,0 +1,109 @@
+"""Finds where a power cut may have left part of a write-ahead log or a manifest unwritten.
+
+A file system writes the pages of an unsynced file in any order, and may record the new file size
+first. After a power cut, an unwritten sector reads as zeros, and written sectors may follow it. A
+sector that was written before the last append reads as zeros from the old end of the file. An
+older write-ahead log may also end early while a newer one has data.
+
+This module only recognizes those shapes. A flipped bit has none of them and remains corruption.
+:mod:`anchor.storage.torn_tails` decides whether the affected bytes had been synced.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.storage.rocksdb_files.framing import (
+    BLOCK_BYTES,
+    FULL,
+    HEADER,
+    LAST,
+    masked_crc,
+    prefix_with_masked_crc,
+    records,
+)
+from anchor.storage.rocksdb_files.manifest import current_manifest, live_logs, read_manifest
+from anchor.storage.rocksdb_files.write_ahead_logs import BATCH_HEADER
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+SECTOR_BYTES = 512
+
+
+class Tail(NamedTuple):
+    """The last ``size_bytes`` of a file, from the record boundary at ``offset``."""
+
+    path: Path
+    offset: int
+    size_bytes: int
+
+
+def find_tails(database: Path) -> list[Tail]:
+    """Return the tails to remove so that the database holds a prefix of its writes. Blocking.
+
+    Raises CorruptionError for some kinds of damage that a power cut cannot cause.
+    """
+    manifest = current_manifest(database)
+    intact_bytes = {manifest: _intact_bytes(manifest.read_bytes())}
+    parsed = read_manifest(manifest, intact_bytes[manifest])
+    logs = live_logs(database, parsed)
+    next_sequence = None if parsed is None else parsed.last_sequence + 1
+    is_torn = False
+    for log in logs:
+        # The logs form one sequence, so every log after the first gap is a tail as a whole.
+        intact_bytes[log] = 0 if is_torn else _intact_bytes(log.read_bytes())
+        batches = [
+            BATCH_HEADER.unpack_from(record)
+            for record in records(log, intact_bytes[log])
+            if len(record) >= BATCH_HEADER.size
+        ]
+        if batches and log != logs[0] and next_sequence and batches[0][0] > next_sequence:
+            intact_bytes[log] = 0
+        elif batches:
+            next_sequence = sum(batches[-1])
+        is_torn = is_torn or intact_bytes[log] < log.stat().st_size
+    tails = [Tail(path, end, path.stat().st_size - end) for path, end in intact_bytes.items()]
+    return [tail for tail in tails if tail.size_bytes]
+
+
+def _intact_bytes(content: bytes) -> int:
+    """Return the offset of the first partly unwritten record, or else the size of the file."""
+    position = record_start = 0
+    while position < len(content):
+        block_end = position - position % BLOCK_BYTES + BLOCK_BYTES
+        if block_end - position < HEADER.size:
+            position = block_end
+            continue
+        start = position + HEADER.size
+        if start > len(content):
+            break
+        crc, length, kind = HEADER.unpack_from(content, position)
+        end = start + length
+        if end > min(block_end, len(content)):
+            # Either the file ends inside this fragment, or its length field is corrupt.
+            is_cut_short = len(content) <= block_end and kind <= LAST
+            if is_cut_short and prefix_with_masked_crc(content[start - 1 :], crc) is None:
+                break
+            return len(content)
+        # Values may contain zeros too, so the (slow) checksum decides.
+        if _has_zero_sector(content, position, end) and masked_crc(content[start - 1 : end]) != crc:
+            break
+        position = end
+        if kind in (FULL, LAST):
+            record_start = end
+    return record_start
+
+
+def _has_zero_sector(content: bytes, position: int, end: int) -> bool:
+    """Return whether the fragment has zeros from a possible write boundary to a sector's end.
+
+    RocksDB may issue a separate write for a fragment's header and for its payload.
+    """
+    next_sector = position - position % SECTOR_BYTES + SECTOR_BYTES
+    for start in (position, position + HEADER.size, *range(next_sector, end, SECTOR_BYTES)):
+        if start < end and not content[start]:
+            stop = min(len(content), start - start % SECTOR_BYTES + SECTOR_BYTES)
+            if content.count(0, start, stop) == stop - start:
+                return True
+    return False
