@@ -1,4 +1,7 @@
-"""Reads of keys, ranges and changes, at the current or an earlier revision."""
+"""Reads of keys, ranges and changes, at the current or an earlier revision.
+
+The records of a range are grouped into batches, so that later stages do no work for each key.
+"""
 
 from __future__ import annotations
 
@@ -204,8 +207,6 @@ class KeyReader:
             ]
             yield changes[-1][CHANGE_REVISION], later
 
-
-# Groups the records of a range into batches, so that later stages do no work for each key.
 
 Batch: TypeAlias = list[tuple[bytes, bytes]]
 """Keys with their stored records. A batch is never empty."""

@@ -153,8 +153,6 @@ class Http2Connection(Generic[S, R]):
         del self._handler
         self._write = self.acknowledge_ping = lambda _frames: None
 
-    # --- Sending ---
-
     def start(self) -> None:
         """Write the connection preface (§3.4)."""
         limits = self._limits
@@ -256,8 +254,6 @@ class Http2Connection(Generic[S, R]):
         last_stream_id = 0 if self._is_client else self._last_stream_id
         payload = last_stream_id.to_bytes(4, "big") + code.to_bytes(4, "big") + detail.encode()
         self._write(frame(frames.GOAWAY, 0, 0, payload))
-
-    # --- Receiving ---
 
     def receive(  # noqa: C901 - a call per frame would be a measurable cost
         self, data: bytes, should_pause: Callable[[], bool] | None = None

@@ -1,4 +1,18 @@
-"""Finds out whether a silent leader or follower is gone or merely slow."""
+"""Finds out whether a silent leader or follower is gone or merely slow.
+
+When the leader's stream ends or a heartbeat is overdue, a follower opens a TCP connection to the
+leader's peer port. The leader's kernel accepts it even while the process is paused or overloaded,
+and the follower then keeps its random election timeout. Otherwise it reports the leader as
+unreachable. :mod:`anchor.raft.elections` explains why a wrong report is safe. But wrong reports
+from a majority cost an election, so a probe that times out does not count in two cases:
+
+* The leader's next message is not long overdue. An idle leader is silent for a heartbeat interval
+  anyway, so the outage may have only just begun.
+* An earlier probe was accepted, and no election timeout has passed. The kernel stops responding
+  once the accept backlog of a paused process is full.
+
+``LeaderProbe`` uses no greenlets or clocks, so the simulation runs it too.
+"""
 
 from __future__ import annotations
 
@@ -14,22 +28,6 @@ if TYPE_CHECKING:
 
     from anchor.raft import Raft
     from anchor.transport import Transport
-
-
-# Finds out whether a silent leader is gone or merely slow.
-#
-# When the leader's stream ends or a heartbeat is overdue, a follower opens a TCP connection to the
-# leader's peer port. The leader's kernel accepts it even while the process is paused or overloaded,
-# and the follower then keeps its random election timeout. Otherwise it reports the leader as
-# unreachable. :mod:`anchor.raft.elections` explains why a wrong report is safe. But wrong reports
-# from a majority cost an election, so a probe that times out does not count in two cases:
-#
-# * The leader's next message is not long overdue. An idle leader is silent for a heartbeat interval
-#   anyway, so the outage may have only just begun.
-# * An earlier probe was accepted, and no election timeout has passed. The kernel stops responding
-#   once the accept backlog of a paused process is full.
-#
-# The module uses no greenlets or clocks, so the simulation runs it too.
 
 
 class LeaderProbe:
@@ -133,16 +131,15 @@ class _Silence:
     is_reported: bool = False
 
 
-# Lets a leader with a witness continue at once without a follower whose process has exited.
-#
-# Without one of two voters, nothing commits until the leader has recorded the failure in the
-# witness. Silence proves little, so the Raft core waits most of an election timeout before it does
-# that. A refused connection shows that the follower was stopped or has crashed, and ends the wait.
-# A wrong result is harmless: the cluster is then degraded until the follower's next response.
-
-
 class FollowerProbe:
-    """Probes the voters whose connection has just been lost. Does nothing without a witness."""
+    """Probes the voters whose connection has just been lost. Does nothing without a witness.
+
+    Without one of two voters, nothing commits until the leader has recorded the failure in the
+    witness. Silence proves little, so the Raft core waits most of an election timeout before it
+    does that. A refused connection shows that the follower was stopped or has crashed, and ends the
+    wait. A wrong result is harmless: the cluster is then degraded until the follower's next
+    response.
+    """
 
     def __init__(
         self,

@@ -114,7 +114,10 @@ class Fatal(Protocol):
 
 
 class Node:
-    """One running member of a cluster. The APIs use it through its ``store``."""
+    """One running member of a cluster. The APIs use it through its ``store``.
+
+    It is also the ``ReplicaHost`` of its replica.
+    """
 
     def __init__(self, deps: NodeDependencies, fatal: Fatal) -> None:
         self._deps, self._fatal = deps, fatal
@@ -311,8 +314,6 @@ class Node:
         seconds = self._deps.election_timeout_seconds
         self.inspection.collect("probe voters", None, seconds, only=member_id)
 
-    # ----------------------------------------------------------------- for continuous backup
-
     def _catch_up_now(self) -> bool:
         """Wait as for a linearizable read, which is not counted as a client's."""
         barrier = Waiter(time.monotonic() + 2 * self.state.election_timeout_seconds)
@@ -323,8 +324,6 @@ class Node:
     def _archive_of(self, member_id: str) -> dict[str, Any]:
         reports = self.inspection.collect("archive", None, ARCHIVE_REPORT_SECONDS, only=member_id)
         return (reports[0].document if reports else None) or {}
-
-    # ----------------------------------------------------------------- the witness
 
     @property
     def witness(self) -> WitnessService:
@@ -354,8 +353,6 @@ class Node:
     ) -> None:
         """Set, reset or remove the witness, and wait until that is committed."""
         self.witness.change(action, location, force=force, timeout_seconds=timeout_seconds)
-
-    # ----------------------------------------------------------------- life cycle
 
     def start(self) -> None:
         """Start the background tasks. The transport must be running."""
@@ -458,8 +455,6 @@ class Node:
         self._fail_all(f"the node stopped: {reason}")
         self._fatal(reason, status)
 
-    # ----------------------------------------------------------------- background tasks
-
     def _load_alarms(self) -> None:
         self.space.set_alarms(alarms_in(self._machine.access()))
 
@@ -540,8 +535,6 @@ class Node:
             if time.monotonic() >= again_at and self.snapshots.scrub():
                 again_at = time.monotonic() + SCRUB_PAUSE_SECONDS
 
-    # ----------------------------------------------------------------- monitoring
-
     def status(self) -> dict[str, object]:
         """A JSON-ready object: see :mod:`anchor.node.monitoring.status`."""
         return build_status(self._view, self._deps.version, self.loop.uptime_seconds)
@@ -559,8 +552,6 @@ class Node:
         """The metrics: see :mod:`anchor.node.monitoring.metrics`."""
         with self.loop.read_guard:
             return [*collect_metrics(self._view), *limit_metrics(self.limits)]
-
-    # ----------------------------------------------------------------- replica.ReplicaHost
 
     def catch_up_with_time(self) -> None:
         """Give Raft the ticks that are due."""
@@ -620,8 +611,6 @@ class Node:
             f"installed a snapshot from {request.sender} at log index {index}",
             last_included_index=index,
         )
-
-    # ----------------------------------------------------------------- from startup.py
 
     def receive(self, message: Message) -> None:
         """Process a peer's Raft message. Raises InvalidMessage for a protocol violation."""

@@ -105,8 +105,6 @@ class WorkLoop:
                 note_write()
                 self._on_applied()
 
-    # ----------------------------------------------------------------- time
-
     @property
     def uptime_seconds(self) -> float:
         """How long the node has been running."""
@@ -131,8 +129,6 @@ class WorkLoop:
             return False
         self.advance_clock()
         return self.replica.lease_covers_now()
-
-    # ----------------------------------------------------------------- serving state
 
     @property
     def is_serving(self) -> bool:

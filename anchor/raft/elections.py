@@ -106,8 +106,6 @@ class Elections:
             return self._core.role is Role.PRE_CANDIDATE
         return self._pre_votes_as_follower
 
-    # ----------------------------------------------------------------- time
-
     def start_timer(self) -> None:
         """Restart the election timer with a random timeout, which makes split votes rare (§5.2).
 
@@ -229,8 +227,6 @@ class Elections:
         if self._is_immediate:  # resume the early campaign, whose tie-break picks one candidate
             self._early_attempts = self._pause_ticks = 2 * self._options.heartbeat_ticks
 
-    # ----------------------------------------------------------------- campaigning
-
     def campaign(self) -> None:
         """Start a pre-vote, if this member is eligible and is not withholding its vote."""
         self.start_timer()
@@ -307,8 +303,6 @@ class Elections:
                     core.incarnation,
                 )
             )
-
-    # ----------------------------------------------------------------- message handlers
 
     def on_request_vote(self, message: RequestVote) -> None:
         """Handle RequestVote (Figure 2).

@@ -31,8 +31,6 @@ class Follower:
         self._log = core.log
         self._last_ack: AppendEntriesResponse | None = None
 
-    # ----------------------------------------------------------------- entries
-
     def on_append_entries(self, message: AppendEntries) -> None:
         """Handle AppendEntries (Figure 2)."""
         core = self._core
@@ -174,8 +172,6 @@ class Follower:
                 epoch=message.epoch if is_current_term else 0,
             )
         )
-
-    # ----------------------------------------------------------------- snapshots
 
     def on_install_snapshot(self, message: InstallSnapshot) -> None:
         """Decide whether to install a snapshot whose files the caller has received (§7)."""

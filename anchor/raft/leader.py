@@ -56,8 +56,6 @@ class Leader(Replicator):
         self.holders = Holders(core, self)
         self.configuration_changed()
 
-    # ----------------------------------------------------------------- start and membership
-
     def start_term(self) -> None:
         """Append a no-op, whose commit also commits all entries of earlier terms (§8)."""
         self._append([b""], EntryKind.NOOP)
@@ -128,8 +126,6 @@ class Leader(Replicator):
             return self._departing[member_id][1]
         return self.progress.get(member_id)
 
-    # ----------------------------------------------------------------- time
-
     def tick(self) -> None:
         """Advance the heartbeat, transfer and check-quorum timers by one tick."""
         self._heartbeat_elapsed_ticks += 1
@@ -182,8 +178,6 @@ class Leader(Replicator):
             if removal_index > self._log.commit_index
         }
         self._update_targets()
-
-    # ----------------------------------------------------------------- proposals
 
     def propose(self, payloads: Sequence[bytes], free_space: FreeSpace) -> Proposed:
         """Append commands that require the given level of free disk space.
@@ -249,8 +243,6 @@ class Leader(Replicator):
         # §6: a configuration takes effect when it is appended.
         self._core.activate_configuration(proposed.last_index, configuration)
         return proposed
-
-    # ----------------------------------------------------------------- responses
 
     def on_append_response(self, message: AppendEntriesResponse) -> None:
         """Record an acknowledgement, or back off after a rejection."""
@@ -358,8 +350,6 @@ class Leader(Replicator):
         if member_id == self.transferring_to:
             self.transferring_to = None  # the target has probably failed; accept proposals again
 
-    # ----------------------------------------------------------------- commitment
-
     def advance_commit(self) -> None:
         """Commit the highest index that is durable on a quorum (§5.3)."""
         index = self._quorum_value(self.match_index_of)
@@ -408,8 +398,6 @@ class Leader(Replicator):
         if progress is not None:
             progress.await_commit(index, self._log.commit_index)
             self.needs_replication |= progress.commit_sent < index
-
-    # ----------------------------------------------------------------- reads
 
     def read_index(self, context: Hashable) -> None:
         """Start a ReadIndex request (thesis §6.4)."""
@@ -460,8 +448,6 @@ class Leader(Replicator):
     def abort(self) -> list[Hashable]:
         """Return the contexts of the unconfirmed reads, when stepping down."""
         return self._rounds.abort()
-
-    # ----------------------------------------------------------------- leadership transfer
 
     def transfer_to(self, member_id: str) -> None:
         """Reject proposals, catch the target up, then send it TimeoutNow (thesis §3.10)."""

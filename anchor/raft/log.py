@@ -52,8 +52,6 @@ class Log:
         self.is_apply_paused = False  # set by the caller to withhold committed entries
         self.acknowledgement_limit: int | None = None  # see ``limit_acknowledgements``
 
-    # ----------------------------------------------------------------- queries
-
     @property
     def last_term(self) -> int:
         """The term of the last entry, even if it is compacted; 0 if there never was one."""
@@ -132,8 +130,6 @@ class Log:
         assert snapshot is not None  # noqa: S101 - compaction implies a snapshot
         return snapshot
 
-    # ----------------------------------------------------------------- changes
-
     def append(self, entries: Sequence[Entry]) -> None:
         """Add entries at the end."""
         self._entries += entries
@@ -188,8 +184,6 @@ class Log:
         self.commit_index = index
         self.applying_index = index
 
-    # ----------------------------------------------------------------- persistence
-
     def take_unwritten(self) -> Sequence[Entry]:
         """Return the entries to persist. Each is returned only once."""
         if self._next_unwritten > self.last_index:
@@ -219,8 +213,6 @@ class Log:
             self.acknowledgement_limit = None
         elif self.acknowledgement_limit is None:
             self.acknowledgement_limit = self.persisted_index
-
-    # ----------------------------------------------------------------- commitment and applying
 
     def commit_to(self, index: int) -> bool:
         """Raise the commit index to ``index`` and return whether it advanced."""

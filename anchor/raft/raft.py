@@ -51,7 +51,10 @@ class PendingWrite:
 
 
 class Raft:
-    """The Raft state of one member. See :mod:`anchor.raft` for how to drive it."""
+    """The Raft state of one member. See :mod:`anchor.raft` for how to drive it.
+
+    Methods such as ``send``, ``vote_for`` and ``on_witness_read`` are for the role classes.
+    """
 
     def __init__(  # noqa: PLR0913 - identity, storage, options and restart state
         self,
@@ -121,8 +124,6 @@ class Raft:
         self.configuration_index = history.latest_index
         self.committed_configuration = history.committed
         self.witness.configuration_changed(self.configuration.witness)
-
-    # ----------------------------------------------------------------- queries
 
     @property
     def commit_index(self) -> int:
@@ -238,8 +239,6 @@ class Raft:
             and leader is not None
             and leader.has_committed_in_term
         )
-
-    # ----------------------------------------------------------------- inputs
 
     def tick(self, elapsed_ticks: int = 1) -> None:
         """Advance the clock by ``elapsed_ticks``.
@@ -396,8 +395,6 @@ class Raft:
             raise NotLeader(self.leader_id)
         return self._leader
 
-    # ----------------------------------------------------------------- roles
-
     def become_follower(self, term: int, leader_id: str | None) -> None:
         """Become a follower of ``leader_id``, or of no leader yet if it is None (§5.2)."""
         if self._leader is not None:
@@ -430,8 +427,6 @@ class Raft:
     def _set_role(self, role: Role, leader_id: str | None) -> None:
         self.role, self.leader_id = role, leader_id
         self._has_output = True
-
-    # ----------------------------------------------------------------- messages
 
     def send(self, message: Message) -> None:
         """Queue a message for the next Ready, to be sent without waiting for an fsync."""
@@ -466,8 +461,6 @@ class Raft:
         if message.term > self.term:
             self.become_follower(message.term, None)
         return self._leader if message.term == self.term else None
-
-    # ----------------------------------------------------------------- used by the role classes
 
     def vote_for(self, candidate: str) -> None:
         """Record this term's only vote (§5.2)."""
@@ -552,8 +545,6 @@ class Raft:
         )
         self._cache_configurations()
         self._was_member |= self.is_member_of(snapshot.configuration)
-
-    # ----------------------------------------------------------------- Ready
 
     def has_ready(self) -> bool:
         """Return whether ``ready`` has work for the caller.

@@ -113,17 +113,14 @@ class BackPressure:
         self._bulk_resumes_ticks = raft.now_ticks + heartbeats * raft.options.heartbeat_ticks
 
 
-# Ends the leadership of a member whose disk does not respond.
-#
-# Renewals wait for the next leader, so every second without one counts against short leases. A
-# transfer takes milliseconds, whereas followers notice a silent leader only after a timeout.
-
-
 def give_up_leadership(raft: Raft) -> None:
     """Begin a transfer to a healthy voter; step down if there is none, or on the second call.
 
     A leader that commits alone does not step down. No other member could be elected without its
     vote, and it can still serve reads.
+
+    Renewals wait for the next leader, so every second without one counts against short leases. A
+    transfer takes milliseconds, whereas followers notice a silent leader only after a timeout.
     """
     successors = [
         (progress.match_index, member_id)

@@ -147,14 +147,12 @@ class LeaderClock:
         )
 
 
-# The Unix time that a leader writes into its entries. It dates the history and nothing else.
-#
-# The time is written as the host reports it. :mod:`anchor.fsm.mvcc.clock_runs` deals with its
-# jumps.
-
-
 class WallClock:
-    """One member's view of the leader's wall clock."""
+    """One member's view of the leader's wall clock.
+
+    This Unix time dates the history and nothing else. It is written as the host reports it.
+    :mod:`anchor.fsm.mvcc.clock_runs` deals with its jumps.
+    """
 
     def __init__(
         self, raft: Raft, machine: StateMachine, clock: LeaderClock, now: Callable[[], float]

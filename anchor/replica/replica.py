@@ -190,8 +190,6 @@ class Replica:
         self._dispatched_term = 0
         self.trusts_leases = True  # False if another voter could elect a leader within a lease
 
-    # ----------------------------------------------------------------- inputs
-
     def receive(self, message: Message) -> None:
         """Process a member's message. Raises InvalidMessage without changing any state."""
         if len(self._held) < MAX_HELD_READYS:
@@ -289,8 +287,6 @@ class Replica:
         too_long = self._syncing_ticks > self.raft.options.election_timeout_ticks
         return (self._syncing > 0 and too_long) or self.back_pressure.is_stuck
 
-    # ----------------------------------------------------------------- client requests
-
     def write(
         self, command: bytes, key: bytes | None, waiter: Pending, author: bytes = b""
     ) -> None:
@@ -327,8 +323,6 @@ class Replica:
         """
         self.writes.max_rounds = self.reads.max_rounds = max_rounds
 
-    # ----------------------------------------------------------------- forwarded requests
-
     def propose_for(
         self, member_id: str, batches: Sequence[bytes], auth_revision: int = 0
     ) -> Proposed:
@@ -362,8 +356,6 @@ class Replica:
             respond(self.raft.commit_index)
         else:
             self._request_read_index(respond)
-
-    # ----------------------------------------------------------------- the leader's responses
 
     def writes_rejected(self, batches: Sequence[Batch], error: NodeError | None = None) -> None:
         """Handle batches that the leader did not propose: they are sent again after the next tick.
@@ -400,8 +392,6 @@ class Replica:
         self.writes.connection_lost()
         self.reads.connection_lost()
         self._retry_after_tick = True
-
-    # ----------------------------------------------------------------- processing Readys
 
     def work(self) -> bool:
         """Do a bounded amount of work. If it returns True, yield and then call it again."""
@@ -632,8 +622,6 @@ class Replica:
             payload + (suffix if len(payload) < MIN_FAST_DIGEST_BYTES else large)
             for payload in payloads
         ]
-
-    # ----------------------------------------------------------------- local ReadIndex requests
 
     def _request_read_index(self, callback: Callable[[int | None], None]) -> None:
         self._read_contexts += 1

@@ -322,8 +322,6 @@ class DataDirectory:
         """Flush the state and close everything. Idempotent and blocking."""
         self._resources.close()
 
-    # Snapshots.
-
     def create_snapshot(self) -> Snapshot:
         """Create a durable snapshot of the state, without recording it in the log. Blocking."""
         return self.snapshots.create(self.state, self.identity.cluster_id)
@@ -442,8 +440,6 @@ class DataDirectory:
         self.snapshots.remove_interrupted()
         self.snapshots.remove_foreign(self.identity.cluster_id)
         self.snapshots.remove_old()
-
-    # Opening, step by step.
 
     def _claim(self) -> None:
         """Create the directory, lock it and make it private."""

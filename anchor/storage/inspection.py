@@ -175,11 +175,6 @@ def _check_identity(path: Path, identity: Identity, node_id: str) -> None:
         )
 
 
-# The scrub periodically reads all data, to find bit rot before the data is needed.
-#
-# RocksDB verifies a table block's checksum only when the block is read. A member that serves only a
-# few keys would otherwise discover corruption just when the cluster has lost another member.
-
 SLICE_SECONDS = 0.001
 
 
@@ -189,6 +184,9 @@ class Scrub:
     The caller sets the rate and calls from a native thread. A step holds the GIL for about its
     duration, plus at most one disk read, and does not fill the caches. Cached blocks are read from
     disk only in a later pass. Write-ahead logs are not read.
+
+    RocksDB verifies a table block's checksum only when the block is read. A member that serves only
+    a few keys would otherwise discover corruption just when the cluster has lost another member.
     """
 
     def __init__(self, database: RaftDatabase, state: RocksState) -> None:

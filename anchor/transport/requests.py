@@ -1,4 +1,8 @@
-"""Peer requests and responses other than Raft messages, and admin requests to the leader."""
+"""Peer requests and responses other than Raft messages, and admin requests to the leader.
+
+Operators send admin requests, and so does a member whose address has changed. The class names
+``Promote``, ``Transfer`` and ``Replace`` and their fields are part of the legacy JSON wire format.
+"""
 
 from __future__ import annotations
 
@@ -149,12 +153,6 @@ class ForwardResponse:
     term: int = 0
     read_index: int = 0
     ttls_ms: tuple[int, ...] = ()  # for renewals; 0 for an unknown session
-
-
-# Admin requests to the leader, other than joins and removals.
-#
-# Operators send them, and so does a member whose address has changed. The class names ``Promote``,
-# ``Transfer`` and ``Replace`` and their fields are part of the legacy JSON wire format.
 
 
 @dataclass(frozen=True, slots=True)

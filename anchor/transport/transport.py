@@ -125,8 +125,6 @@ class Transport:
         self._server.stop(grace_seconds)
         self._greenlets.join(max(0.1, deadline - time.monotonic()))
 
-    # --- Membership and link state ---
-
     def set_cluster_id(self, cluster_id: str) -> None:
         """Use this cluster ID in outgoing messages and require it in incoming ones."""
         self._authenticator.set_cluster_id(cluster_id)
@@ -263,8 +261,6 @@ class Transport:
         if peer is not None and peer.member.incarnation in {0, incarnation}:
             peer.link.on_request(host)
 
-    # --- Raft messages ---
-
     def send(self, messages: Sequence[Message]) -> None:
         """Send the messages to their recipients. Never blocks or raises, but may drop them."""
         for message in messages:
@@ -330,8 +326,6 @@ class Transport:
         except InvalidMessage as error:
             raise CallRejected("malformed", f"{message.recipient}: {error}") from None
 
-    # --- Forwarding ---
-
     def forward(self, leader_id: str) -> ForwardStream:
         """Open a forwarding stream to this member. Raises Unreachable if the member is unknown.
 
@@ -348,8 +342,6 @@ class Transport:
         self._forwards[leader_id] = stream
         self._greenlets.spawn(stream.run)
         return stream
-
-    # --- Unary calls ---
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
         """Identify the node at ``host:port``. The timeout is at least the silence timeout.

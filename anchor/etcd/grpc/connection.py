@@ -104,8 +104,6 @@ class Connection(ReceiveFlowControl):
         """The server's clock, in seconds."""
         return self._server.now
 
-    # --- Lifecycle ---
-
     def serve(self, received: bytes) -> None:
         """Serve the client until the connection closes. ``received`` has been read already."""
         get_hub().loop.run_callback(self._start_reading, received)
@@ -196,8 +194,6 @@ class Connection(ReceiveFlowControl):
         call.is_dispatched = True
         self._server.dispatch(self, call, message)
 
-    # --- Reading the socket ---
-
     def _has_large_backlog(self) -> bool:
         return self.is_socket_full and sum(map(len, self._output)) > _PAUSE_READING_BYTES
 
@@ -269,8 +265,6 @@ class Connection(ReceiveFlowControl):
 
     def _should_pause(self) -> bool:
         return self.is_closed or monotonic() > self._slice_ends_at
-
-    # --- HTTP/2 events ---
 
     parse_request = staticmethod(parse_request_headers)
 
@@ -370,16 +364,6 @@ class Connection(ReceiveFlowControl):
         self.send_goaway()
 
 
-# Limits how often grpc-go probes the bandwidth of a connection.
-#
-# To size its receive window, grpc-go sends a PING whenever it receives data and has no such probe
-# outstanding. If each is acknowledged at once, every response is followed by a second exchange,
-# which costs both sides a read, a write and a wake-up. A delayed acknowledgement limits the rate of
-# probes. The window still grows, because the client sets it from the bytes that arrive before the
-# acknowledgement. While responses wait for that window, the delay is short.
-#
-# All other pings, such as keepalives, are acknowledged at once.
-
 PROBE_PAYLOAD = bytes((2, 4, 16, 16, 9, 14, 7, 7))  # grpc-go's internal/transport/bdp_estimator.go
 LONG_DELAY_SECONDS = 0.5
 RENEWING_DELAY_SECONDS = 30.0  # spans several renewals of a lease
@@ -387,7 +371,17 @@ SHORT_DELAY_SECONDS = 0.02
 
 
 class PingResponder:
-    """Passes the PING acknowledgements of one connection to ``write``."""
+    """Passes the PING acknowledgements of one connection to ``write``.
+
+    It limits how often grpc-go probes the bandwidth. To size its receive window, grpc-go sends a
+    PING whenever it receives data and has no such probe outstanding. If each is acknowledged at
+    once, every response is followed by a second exchange, which costs both sides a read, a write
+    and a wake-up. A delayed acknowledgement limits the rate of probes. The window still grows,
+    because the client sets it from the bytes that arrive before the acknowledgement. While
+    responses wait for that window, the delay is short.
+
+    All other pings, such as keepalives, are acknowledged at once.
+    """
 
     __slots__ = ("_delayed", "_is_hurried", "_timer", "_write", "delay_seconds")
 

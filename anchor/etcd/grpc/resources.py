@@ -38,13 +38,6 @@ class NodeResources:
         self.received_bytes = self.sent_bytes = 0  # since the start, for the metrics
 
 
-# Starts large writes at the speed at which the node completes them.
-#
-# The request timeout of a write runs from its start. So only as many bytes are started as the write
-# path takes at once, and the others wait here for as long as their clients do. Connections take
-# turns. If a write times out and no other has completed since its start, the node makes no
-# progress, and all waiting writes fail with an error that says that nothing was written.
-
 THROTTLED_METHODS = frozenset({"put", "txn"})
 MIN_THROTTLED_BYTES = 8 << 10
 MAX_RUNNING_BYTES = 4 << 20
@@ -77,7 +70,13 @@ class _Running(NamedTuple):
 
 
 class WriteThrottle:
-    """The large writes of all connections of a node."""
+    """Starts large writes at the speed at which the node completes them.
+
+    The request timeout of a write runs from its start. So only as many bytes are started as the
+    write path takes at once, and the others wait here for as long as their clients do. Connections
+    take turns. If a write times out and no other has completed since its start, the node makes no
+    progress, and all waiting writes fail with an error that says that nothing was written.
+    """
 
     def __init__(self) -> None:
         self.running_bytes = 0

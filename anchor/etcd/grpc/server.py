@@ -151,8 +151,6 @@ class GrpcServer:
             if hasattr(service, call.name)  # a method that the service lacks is UNIMPLEMENTED
         }
 
-    # --- Connections ---
-
     def serve_connection(self, client: ClientSocket, received: bytes) -> None:
         """Serve a connection until it closes. ``received`` starts with the HTTP/2 preface."""
         connection = Connection(self, client)
@@ -191,8 +189,6 @@ class GrpcServer:
         )
         for path, handler in self._handlers.items():
             yield path.decode(), handler.is_streaming, counts[handler.name]
-
-    # --- Calls ---
 
     def start_call(
         self, connection: Connection, stream_id: int, head: RequestHead, timeout: float | None
@@ -498,8 +494,6 @@ class GrpcServer:
         if stream is not getcurrent():
             stream.kill(block=False)
         return True
-
-    # --- Deadlines ---
 
     def run_sweeper(self) -> None:
         """Call ``sweep`` periodically, forever."""

@@ -104,11 +104,6 @@ def _select(
     return window, upper is None
 
 
-# Reads a range in descending key order, at a cost that depends only on what is read.
-#
-# The count index tells where the last keys of a range begin. Such a window is read in ascending
-# order like any other range, and then reversed.
-
 MAX_WINDOW_KEYS, MAX_WINDOW_BYTES = 512, 2 << 20
 
 
@@ -131,6 +126,9 @@ def read_descending(
     """Return the records that pass a filter, from the last one on. A short result is a list.
 
     Unless ``wanted`` is 0, the result may end after that many.
+
+    The count index tells where the last keys of a range begin. Such a window is read in ascending
+    order like any other range, and then reversed.
     """
     (start, end), keys = key_range, wanted
     # Without a snapshot any read may wait, so each attempt starts over and holds nothing.

@@ -116,8 +116,6 @@ class AuthService:
         self._hash_slots = Budget(MAX_CONCURRENT_LOGINS)
         self._user_slots: WeakValueDictionary[str, Budget] = WeakValueDictionary()
 
-    # --- Authentication ---
-
     def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
         """Exchange a password for a token.
 
@@ -188,8 +186,6 @@ class AuthService:
             return accounts.with_auth(enabled=False)
 
         return self._change(change)
-
-    # --- Users ---
 
     def user_add(self, request: pb.AuthUserAddRequest) -> pb.AuthResponse:
         """Create a user."""
@@ -276,8 +272,6 @@ class AuthService:
 
         return self._change_user(request.name, without)
 
-    # --- Roles ---
-
     def role_add(self, request: pb.AuthRoleAddRequest) -> pb.AuthResponse:
         """Create a role."""
         _check_name(request.name, "role")
@@ -348,8 +342,6 @@ class AuthService:
             return _role_record(request.role, _without(granted, key_range))
 
         return self._change(change)
-
-    # --- Helpers ---
 
     def _read_accounts(self, **subject: str) -> Accounts:
         """Return the latest accounts, if the caller may read the given ``user`` or ``role``."""

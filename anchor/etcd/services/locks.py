@@ -27,13 +27,14 @@ if TYPE_CHECKING:
     from anchor.etcd.services.watch import WatchService
 
 
-# The methods of the ``Lock`` and ``Election`` services. Errors have etcd's codes and texts.
-
 DEFAULT_TTL_SECONDS = 60  # of the lease for a request that names none, as in etcd
 
 
 class LockService:
-    """Implements both services. At most ``max_waiters`` calls wait on this node."""
+    """Implements both services. At most ``max_waiters`` calls wait on this node.
+
+    Errors have etcd's codes and texts.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,8 @@
-"""Serves range requests from the node's caches, without scanning the whole range."""
+"""Serves range requests from the node's caches, without scanning the whole range.
+
+``find_in_queue`` finds the oldest or newest keys under a prefix, as locks and elections do.
+``encode_range`` encodes a range in key order, and reads only the parts that are not cached.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,6 @@ if TYPE_CHECKING:
     from anchor.fsm.reads import Batch
     from anchor.node.reads.caches import RangeCache
 
-# Finds the oldest or newest keys under a prefix without a scan, as locks and elections do.
 
 MAX_LIMIT = 100
 MIN_INDEXED_KEYS = 16
@@ -72,8 +75,6 @@ def find_in_queue(request: pb.RangeRequest, source: RangeSource) -> tuple[list[b
         source.pin(key_range)
     return found, count
 
-
-# Encodes a range in key order, and reads only the parts that the node has not cached.
 
 MIN_CACHED_KEYS = 16
 """A shorter range is cheap to read, and would only fragment the cache."""

@@ -1,4 +1,7 @@
-"""Validates etcd's transactions and converts them to state machine commands."""
+"""Validates etcd's transactions and converts them to state machine commands.
+
+The checks run in the same order as in etcd, because clients compare the error messages.
+"""
 
 from __future__ import annotations
 
@@ -31,10 +34,6 @@ if TYPE_CHECKING:
 
     from anchor.fsm import Operation
 
-
-# Validates etcd transactions and converts them to state machine commands.
-#
-# The checks run in the same order as in etcd, because clients compare the error messages.
 
 # By etcd's numbers. A target comes with the field of its operand.
 _TARGETS = {

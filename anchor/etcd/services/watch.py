@@ -151,8 +151,6 @@ class _WatchStream:
         """The number of watches, and their client."""
         return len(self._watchers), self._client
 
-    # --- Sending ---
-
     def serve(self, requests: Iterator[pb.WatchRequest]) -> None:
         """Start handling requests, and send queued responses until the stream ends."""
         reader = spawn_with_context(self._handle_requests, requests)
@@ -294,8 +292,6 @@ class _WatchStream:
         is_shared = isinstance(last, QueuedEvents) and last.payload is payload
         return _SHARED_COST_BYTES if is_shared else len(payload)
 
-    # --- Callbacks from watchers ---
-
     def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
         """Send or queue the events. Return False if the send queue is full."""
         if not self._is_open or self._try_send(watcher, payload):
@@ -335,8 +331,6 @@ class _WatchStream:
         if not is_synced:
             self.mark_unsynced(watcher)
 
-    # --- Termination ---
-
     def _register_cancellation(self) -> None:
         if self._is_open:
             self._store.watches.call_at(UNREACHABLE_REVISION, self._on_watches_cancelled)
@@ -362,8 +356,6 @@ class _WatchStream:
                 self._greenlet.throw(error)
 
         get_hub().loop.run_callback(throw)
-
-    # --- Requests from the client ---
 
     def _handle_requests(self, requests: Iterator[pb.WatchRequest]) -> None:
         """Handle requests in order. Pause while the client leaves many responses unread."""
@@ -471,8 +463,6 @@ class _WatchStream:
         if watcher is not None:
             self._release(watcher)
             self._queue_response(pb.WatchResponse(watch_id=watch_id, canceled=True))
-
-    # --- Unsynced watches ---
 
     def _subscribe(self, watcher: Watcher) -> bool:
         """Subscribe a watch now or at its future start. Return False if it must catch up first."""

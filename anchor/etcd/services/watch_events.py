@@ -3,6 +3,10 @@
 The node reports the changes of one key or one prefix, which is what nearly all watches request. For
 any other range, the watch subscribes to the common prefix and its format drops the keys outside the
 range.
+
+Each batch of events becomes one ``WatchResponse``. All watchers with the same format share one
+payload: a sequence of batches, each a fixed header followed by its encoded events. A revision is
+never split, except into fragments for clients that ask for them.
 """
 
 from __future__ import annotations
@@ -144,12 +148,6 @@ def scope_to_authorize(key: bytes, range_end: bytes) -> tuple[WatchScope, EventF
     parsed = parse_watch_request(pb.WatchCreateRequest(key=key, range_end=range_end))
     return parsed or scope_to_authorize(key, b"")
 
-
-# Groups encoded watch events into batches, each of which becomes one ``WatchResponse``.
-#
-# All watchers with the same format share one payload: a sequence of batches, each a fixed header
-# followed by its encoded events. A revision is never split, except into fragments for clients that
-# ask for them.
 
 RESPONSE_BYTES = 32 << 10
 FRAGMENT_BYTES = 2 << 20

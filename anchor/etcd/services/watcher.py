@@ -34,6 +34,8 @@ class Watcher:
     """A subscriber of :mod:`anchor.node.watch.fan_out` for one etcd watch.
 
     All events up to ``revision`` have been queued for the client, or precede the watch's start.
+
+    The fan-out calls its subscribers on the event loop.
     """
 
     __slots__ = (
@@ -80,8 +82,6 @@ class Watcher:
         """Resume a watch that waited for a future revision. The node also calls this to cancel."""
         self._stream.resume(self)
 
-    # --- Callbacks from the fan-out, on the event loop ---
-
     def deliver(self, payload: bytes, revision: int) -> bool:
         """Pass the events on. Return False, and become unsynced, if the send queue is full."""
         if payload and not self._stream.offer(self, payload, revision):
@@ -100,16 +100,6 @@ class Watcher:
         self._stream.mark_unsynced(self)
 
 
-# Progress notifications: responses without events that say how far a watch has got.
-#
-# A notification for revision N promises that no event up to N follows it. Clients resume after N,
-# and kube-apiserver serves consistent lists from its cache once it has one. N must not be lower
-# than an event that was already sent either, because a client that resumed there would get that
-# event twice.
-#
-# Notifications share the stream's queue with the events, so it is enough that the events are
-# *queued* first. They use only local state: no read index, and no leader.
-
 ALL_WATCHES = -1
 """The watch ID of a response that is not about one watch."""
 
@@ -122,6 +112,14 @@ class ProgressReporter:
 
     ``queue`` takes a watch ID and a revision, and does not block. ``await_client`` blocks while the
     client leaves many responses unread.
+
+    A notification is a response without events. One for revision N promises that no event up to N
+    follows it. Clients resume after N, and kube-apiserver serves consistent lists from its cache
+    once it has one. N must not be lower than an event that was already sent either, because a
+    client that resumed there would get that event twice.
+
+    Notifications share the stream's queue with the events, so it is enough that the events are
+    *queued* first. They use only local state: no read index, and no leader.
     """
 
     def __init__(

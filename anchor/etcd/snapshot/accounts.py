@@ -114,26 +114,25 @@ def _add_user(accounts: MappedAccounts, user: pb.User) -> None:
     accounts.users[name] = User(roles=tuple(sorted(roles)), password=password)
 
 
-# Converts anchor's users and roles to etcd's, without giving anyone more than they had.
-#
-# =====================================  ==========================================================
-# anchor                                 etcd
-# =====================================  ==========================================================
-# a user or a role                       the same name; a role ``root`` that is not an
-#                                        administrator's is renamed
-# an administrator                       has the role ``root``
-# a user's own grants                    a role ``user-NAME``
-# a bcrypt hash that came from etcd      the same hash
-# any other password, and tokens         none: etcd cannot verify their hashes
-# =====================================  ==========================================================
-
 _BCRYPT_PREFIX = "$2"
 
 
 def auth_buckets(
     accounts: Accounts, maybe_yield: Callable[[], object]
 ) -> dict[bytes, list[tuple[bytes, bytes]]]:
-    """Return etcd's buckets for these accounts. Authentication is not enabled in them."""
+    """Return etcd's buckets for these accounts. Authentication is not enabled in them.
+
+    =====================================  ========================================================
+    anchor                                 etcd
+    =====================================  ========================================================
+    a user or a role                       the same name; a role ``root`` that is not an
+                                           administrator's is renamed
+    an administrator                       has the role ``root``
+    a user's own grants                    a role ``user-NAME``
+    a bcrypt hash that came from etcd      the same hash
+    any other password, and tokens         none: etcd cannot verify their hashes
+    =====================================  ========================================================
+    """
     roles = dict(accounts.roles)
     renamed = {}
     if ROOT in roles and not roles[ROOT].administers:

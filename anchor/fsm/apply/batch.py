@@ -2,6 +2,13 @@
 
 Each entry sees the effects of earlier ones. Only sessions are modified in place, so a caller that
 discards the staged entries must call ``Sessions.undo``.
+
+The digest of the state is a hash chain over all applied entries and their effects. Every member
+hashes every byte that is written. Since protocol 5 the hash is SHA-256, which current x86 and ARM
+processors compute in hardware, in about half the time of the earlier BLAKE2b. Since protocol 7 the
+leader flags large batches, and the chain takes their XXH3-128 hash instead of their bytes. That
+hash is not cryptographic, but the digest detects faults, not attacks. The flag is part of the
+entry, so replaying a log or an archive needs no other state.
 """
 
 from __future__ import annotations
@@ -442,14 +449,6 @@ def origin_records(origins: dict[int, Origin], stored_index: int) -> dict[bytes,
 def _origin_key(origin: int) -> bytes:
     return records.ORIGIN_PREFIX + origin.to_bytes(8, "big")
 
-
-# The digest of the state: a hash chain over all applied entries and their effects.
-#
-# Every member hashes every byte that is written. Since protocol 5 the hash is SHA-256, which
-# current x86 and ARM processors compute in hardware, in about half the time of the earlier BLAKE2b.
-# Since protocol 7 the leader flags large batches, and the chain takes their XXH3-128 hash instead
-# of their bytes. That hash is not cryptographic, but the digest detects faults, not attacks. The
-# flag is part of the entry, so replaying a log or an archive needs no other state.
 
 # The flag halves the digest's CPU time at this size. At 20 KB it takes 3 µs instead of 20, or
 # instead of 46 on a processor without SHA instructions.

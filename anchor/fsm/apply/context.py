@@ -29,22 +29,23 @@ class EntryContext:
     idle_commands: Sequence[int] = ()  # the positions of those that made no revision
 
 
-# The grace period that an election gives to sessions and to keys with a TTL.
-#
-# The state machine's clock advances only while there is a leader, so an outage uses up no TTL.
-# After an election, a client still needs time to find the new leader. Nothing therefore expires
-# within ``GRACE_MS`` of an election, or within its own TTL if that is shorter. Grace periods do not
-# add up: however many elections happen, expiry is at most one grace period later than without them.
-#
-# Before protocol 5, every election restarted every TTL in full. That rule applies until a leader
-# marks a batch with ``limits_grace``. What it has granted until then remains valid: an expiry time
-# never moves backwards, which the expiry queues in ``sessions.py`` and ``expiry.py`` rely on.
-
 GRACE_MS = 3000  # All members must use the same value: changing it needs a new protocol.
 
 
 class Grace(NamedTuple):
-    """The elections that affect expiry, as times of the state machine's clock."""
+    """The elections that affect expiry, as times of the state machine's clock.
+
+    The state machine's clock advances only while there is a leader, so an outage uses up no TTL.
+    After an election, a client still needs time to find the new leader. Nothing therefore expires
+    within ``GRACE_MS`` of an election, or within its own TTL if that is shorter. Grace periods do
+    not add up: however many elections happen, expiry is at most one grace period later than without
+    them.
+
+    Before protocol 5, every election restarted every TTL in full. That rule applies until a leader
+    marks a batch with ``limits_grace``. What it has granted until then remains valid: an expiry
+    time never moves backwards, which the expiry queues in ``sessions.py`` and ``expiry.py`` rely
+    on.
+    """
 
     restarted_ms: int = 0  # the last election that restarted every TTL
     elected_ms: int = 0  # the last election since grace is limited; 0 while it is not limited

@@ -110,8 +110,6 @@ class ExpiringKeys:
         self._delete_attached_keys([session_id(*command)], context)
         return self._sessions.close(command, context)
 
-    # ----------------------------------------------------------------- expiry
-
     def expire(self, due_ms: int, context: EntryContext) -> bool:
         """Expire a bounded part of what is due by ``due_ms``. Return True if more may remain."""
         due = self._sessions.due(due_ms, context.grace, MAX_EXPIRED_PER_ENTRY)

@@ -1,4 +1,7 @@
-"""Executes puts and deletes, and assigns revisions to their changes."""
+"""Executes puts and deletes, and assigns revisions to their changes.
+
+The keys of revoked sessions are purged in small steps: see :mod:`anchor.fsm.mvcc.revocations`.
+"""
 
 from __future__ import annotations
 
@@ -263,8 +266,6 @@ class StagedKv:
             self.changes[body_key(stored_key, previous)] = None
         return existed, create_index, index, version, revision, b""
 
-    # ----------------------------------------------------------------- revoked keys
-
     def revoke(self, session: bytes, revocation: Revocation) -> None:
         """Hide all keys of a session from now on (:mod:`anchor.fsm.mvcc.revocations`)."""
         self.schedule_purge(session, revocation)
@@ -288,8 +289,6 @@ class StagedKv:
         self.changes.update(move_to_history(stored_key, record, revocation.revision))
         self.purged_bytes += len(record)
         return None
-
-    # ----------------------------------------------------------------- expiring keys
 
     def renew(
         self, write: WriteFields, lifetime: Lifetime, context: EntryContext
@@ -342,8 +341,6 @@ class StagedKv:
             expired.update(zip(keys, map(as_expired, found), strict=True))
         self._record_deletions(expired)
 
-
-# Purges the keys of revoked sessions in small steps. See :mod:`anchor.fsm.mvcc.revocations`.
 
 MAX_PURGED_KEYS, MAX_PURGED_BYTES = 200, 1 << 20
 """The work of one step, which takes a few milliseconds."""

@@ -122,8 +122,6 @@ class Sessions:
             self._track(full_id)
         self.count = len(self._by_id)  # excludes staged changes
 
-    # ----------------------------------------------------------------- commands
-
     def write(
         self,
         write: Request,
@@ -243,8 +241,6 @@ class Sessions:
         self._protected.update(full_id, None)
         context.trace.append(b"e%b " % full_id)
 
-    # ----------------------------------------------------------------- the limit
-
     def _make_room(self, command: OpenSession, context: EntryContext) -> bool:
         """Return whether the session may be opened, and evict others if that is necessary."""
         limit = max(1, command.max_sessions)
@@ -279,8 +275,6 @@ class Sessions:
             self._protected.update(full_id, None)
             self._evictable.push(full_id)
 
-    # ----------------------------------------------------------------- lookup by number
-
     def id_of(self, number: int) -> bytes | None:
         """Return the full ID of the session with this number, or None."""
         return self._ids.get(number.to_bytes(NUMBER_BYTES, "big"))
@@ -298,8 +292,6 @@ class Sessions:
             return lifetime
         full_id = self._ids.get(lifetime.session[:NUMBER_BYTES], lifetime.session)
         return tuple.__new__(Lifetime, (0, full_id))
-
-    # ----------------------------------------------------------------- attached keys
 
     def attached_to(self, full_id: bytes) -> AttachedKeys | None:
         """Return the count and size of a session's keys, or None if the session does not exist."""
@@ -335,8 +327,6 @@ class Sessions:
             self._classify(full_id)
             self._without_keys.push(full_id)
 
-    # ----------------------------------------------------------------- heaps
-
     def _track(self, full_id: bytes) -> None:
         """Add a session to the heaps, and rebuild the one by expiry if most of it is stale."""
         self._classify(full_id)
@@ -362,8 +352,6 @@ class Sessions:
     def _log_change(self, full_id: bytes, before: SessionFields | None) -> None:
         self._undo_log.append((full_id, before))
         self._dirty.append(full_id)
-
-    # ----------------------------------------------------------------- queries, undo and storage
 
     def expires_at_ms(self, full_id: bytes, grace: Grace) -> int | None:
         """Return when the session expires unless it is used, or None if it does not exist."""

@@ -1,6 +1,10 @@
 """Encodes and decodes single commands.
 
 Common writes use the hand-written codec in :mod:`anchor.fsm.encoding.fast_path`.
+
+Every member decodes every transaction, so their conversion avoids what is slow in Python:
+constructors of messages, enums and named tuples. Messages are filled in place, which also copies a
+value only once.
 """
 
 from __future__ import annotations
@@ -220,12 +224,6 @@ def _options_of(command: _Command) -> WriteOptions:
             )
     return condition, by_key, lifetime
 
-
-# Converts transactions to and from protobuf messages.
-#
-# Every member decodes every transaction, so this avoids what is slow in Python: constructors of
-# messages, enums and named tuples. Messages are filled in place, which also copies a value only
-# once.
 
 _TARGETS = {each.value: each for each in Target}
 _RELATIONS = {each.value: each for each in Relation}

@@ -12,10 +12,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-# The cached result of a write, which is returned when the write is retried.
-
 CachedResult: TypeAlias = tuple[int, int, int, int, int, int, bytes]
-"""The request's fingerprint, followed by the ResultFields."""
+"""The result for a retried write: the request's fingerprint, followed by the ResultFields."""
 
 CACHED_RESULT_FIELDS = 7
 _FINGERPRINT: Final = 0

@@ -13,6 +13,14 @@ The end of a large session has a record of its own, which names the session and 
 (:mod:`anchor.fsm.mvcc.revocations`).
 
 Since protocol 5, both kinds end with their time and authors (:class:`Stamps`).
+
+A record lists the bodies that it refers to, so that trimming need not decode its changes. They are
+stored as their names, the sizes of those (4 bytes each), and a ``_REFERENCES_FOOTER``.
+
+A record's trailer has the time and the authors of its changes. It consists of the batch's authors
+as they were in the log (:mod:`anchor.fsm.attribution`), the positions of the commands that changed
+nothing (4 bytes each), and a ``_FOOTER``. A command makes at most one revision, so those positions
+are enough to find the command of each revision. Revisions before the first command are expiries.
 """
 
 from __future__ import annotations
@@ -293,10 +301,6 @@ def _read_header(record: bytes) -> tuple[int, int, int, int]:
     return clock_ms, bytes_before, first, count
 
 
-# The bodies that a history record refers to, so that trimming need not decode its changes.
-#
-# They are stored as their names, the sizes of those (4 bytes each), and a ``_REFERENCES_FOOTER``.
-
 _REFERENCES_FOOTER = struct.Struct(">qI")  # the bytes that the stubs save, and their number
 
 
@@ -347,13 +351,6 @@ def whole_bytes(record: bytes) -> int:
     start, _, saved_bytes = _locate_references(record)
     return start + saved_bytes + len(record) - _end_of_changes(record)
 
-
-# The trailer of a history record, which has the time and the authors of its changes.
-#
-# It consists of the batch's authors as they were in the log (:mod:`anchor.fsm.attribution`), the
-# positions of the commands that changed nothing (4 bytes each), and a ``_FOOTER``. A command makes
-# at most one revision, so those positions are enough to find the command of each revision.
-# Revisions before the first command are expiries.
 
 # The RecordTimes, the number of revisions from the first command's to the record's last, the size
 # of the authors, and the number of commands that changed nothing.

@@ -120,8 +120,6 @@ class CatchUp:
         """End the generators, which refer back to this object."""
         del self.steps, self._reading
 
-    # ----------------------------------------------------------------- the output
-
     def _output(self) -> Iterator[Progress]:
         ahead = self._ahead
         while self.revision < self._until:
@@ -183,8 +181,6 @@ class CatchUp:
             if cost >= began + TURN_COST:
                 return
             previous_cost = cost
-
-    # ----------------------------------------------------------------- the search
 
     def _read(self) -> Search[None]:
         while self._read_to < self._until:

@@ -131,18 +131,15 @@ def _attached_keys(
     return takewhile(end.__gt__, attached_keys(source, session, _shared_prefix(start, end), start))
 
 
-# Finds the records that some keys had at earlier revisions.
-#
-# The history stores a record with the change that replaced it, so this is a search for each key's
-# next change. It returns revisions rather than records, which may be too large to hold together.
-
-
 def next_changes(
     source: HistorySource, selection: Selection, revisions: dict[bytes, int], start: int
 ) -> dict[bytes, int]:
     """Return the first change of each key after its revision. Keys without one are omitted.
 
     The keys are in ``selection``, and none of those changes is before revision ``start``.
+
+    The history stores a record with the change that replaced it, so this is a search for each key's
+    next change. It returns revisions rather than records, which may be too large to hold together.
     """
     pending, found = dict(revisions), dict[bytes, int]()
     source.race(_scan(source, selection, pending, found, start), _follow(source, pending, found))

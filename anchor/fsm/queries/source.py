@@ -177,8 +177,6 @@ class HistorySource:
             lead += (self.cost - began) * (-CHAIN_SHARE if search is scan else 1)
             yield
 
-    # ----------------------------------------------------------------- the store
-
     def get(self, key: bytes) -> bytes | None:
         """Return the record at ``key``, or None."""
         record = self._store.get(key)
@@ -231,8 +229,6 @@ class HistorySource:
             head = found[0][:_TOMBSTONE_HEAD_BYTES]
             yield head
             start = prefix_end(head)
-
-    # ----------------------------------------------------------------- history records
 
     @cached_property
     def _oldest_record(self) -> HistoryRecord | None:
@@ -305,8 +301,6 @@ class HistorySource:
         records.append(record)
         return record
 
-    # ----------------------------------------------------------------- the chain of a key
-
     def stored_change(self, stored_key: bytes, revision: int) -> tuple[bool, bytes | None]:
         """Return the first two fields of ``change``, without keeping them."""
         if known := self._changes.get((revision, stored_key)):
@@ -354,10 +348,6 @@ class HistorySource:
         return 0 if found is None else tombstone_revision(found[0])
 
 
-# Reads single changes of a history record, which may have 100,000, without decoding the others.
-#
-# A chain reads one change of each record that it visits, so nothing is decoded in advance.
-
 STEP_CHANGES = 200
 """How many changes are decoded in one step."""
 
@@ -369,6 +359,9 @@ class HistoryRecord:
     """The changes from revision ``first`` to ``last``. ``charge`` receives the cost of each step.
 
     If the record is the end of a large session, it has that ``session`` and lists no changes.
+
+    A chain reads one change of each record that it visits, and a record may have 100,000, so
+    nothing is decoded in advance.
     """
 
     def __init__(self, last: int, record: bytes, charge: Callable[[int], None]) -> None:

@@ -371,9 +371,6 @@ class DiskSpaceMonitor:
         }
 
 
-# The load on a data directory, as :mod:`anchor.replica.back_pressure` needs it.
-
-
 class DirectoryLoad:
     """The ``StorageLoad`` of the log and of whichever state is live."""
 
@@ -389,15 +386,16 @@ class DirectoryLoad:
         return self._directory.state.large_records.size_of(key)
 
 
-# Keeps the size of the data directory current, without blocking the node or an idle machine.
-
 BUSY_SECONDS, IDLE_SECONDS = 2.0, 30.0
 _START_SECONDS = 0.5  # by then a new directory has its ballast
 _MAX_TIME_SHARE = 1 / 500  # lengthens the interval for a directory with many files
 
 
 class DirectorySize:
-    """Updates ``directory_bytes`` of a monitor, more often while entries are being applied."""
+    """Keeps the size of the data directory current, without blocking the node or an idle machine.
+
+    Updates ``directory_bytes`` of a monitor, more often while entries are being applied.
+    """
 
     def __init__(self, path: Path, space: DiskSpaceMonitor) -> None:
         self._path = path

@@ -128,8 +128,6 @@ class AddressAnnouncer:
         self._die = die
         self._logged: set[str] = set()
 
-    # ----------------------------------------------------------------- sending announcements
-
     def run(self) -> None:
         """Announce the address until it is committed and a leader is known."""
         raft = self._raft
@@ -238,8 +236,6 @@ class AddressAnnouncer:
         hint = ". Set --host and --advertise to an address that the other members can reach"
         cannot_dial = result.code in {UNREACHABLE, WRONG_NODE}
         return f"{prefix}{address} reports: {result.detail}{hint if cannot_dial else ''}"
-
-    # ----------------------------------------------------------------- receiving announcements
 
     def on_announcement(self, move: requests.Move, deadline: float, *, forwarded: bool) -> None:
         """Handle a member's new address; return once it is committed. Raises a NodeError."""

@@ -66,8 +66,6 @@ class ChangeCoordinator:
         self._exclusive = ""  # describes the running change that excludes all others
         self._proposals = 0
 
-    # ----------------------------------------------------------------- finding the leader
-
     def through_leader(
         self,
         as_leader: Callable[[], T],
@@ -137,8 +135,6 @@ class ChangeCoordinator:
         self.wake()
         gevent.sleep(RETRY_SECONDS)
 
-    # ----------------------------------------------------------------- as leader
-
     @contextmanager
     def exclusively(self, description: str) -> Iterator[None]:
         """Block other changes within the context. Raises MembershipError if one already does."""
@@ -202,8 +198,6 @@ def _error_from_code(code: str, detail: str) -> NodeError:
     return MembershipError(detail, code)
 
 
-# Checks which nodes are reachable right now. A recent message does not prove that.
-
 if TYPE_CHECKING:
     Identify = Callable[[str, float], Identification]  # arguments: address, timeout in seconds
 
@@ -228,7 +222,10 @@ def probe(identify: Identify, addresses: Iterable[str]) -> dict[str, Identificat
 
 
 def probe_members(transport: Transport, members: Sequence[Member]) -> dict[str, Identification]:
-    """Return, by id, the responses that have the member's configured id and incarnation."""
+    """Return, by id, the responses that have the member's configured id and incarnation.
+
+    A recent message does not prove that a node is reachable now.
+    """
     responses = probe(transport.identify, {member.address for member in members})
     return {
         member.id: response

@@ -112,8 +112,6 @@ class Membership:
             self.joiner.run()
         self.removal_check.run()
 
-    # ----------------------------------------------------------------- queries
-
     @property
     def cluster_id(self) -> str:
         """Empty until this node is in a cluster."""
@@ -210,8 +208,6 @@ class Membership:
         lingering = [member for _, member in self._recently_removed.values()]
         locate = self.addresses.overrides.apply
         self._transport.set_members([*map(locate, members.values()), *lingering])
-
-    # ----------------------------------------------------------------- operator requests
 
     def add_member(
         self,
@@ -325,8 +321,6 @@ class Membership:
 
         self.coordinator.commit_change(marked, is_done, deadline)
 
-    # ----------------------------------------------------------------- peer requests
-
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         """Handle a join request, sent directly or forwarded by a follower."""
         deadline = time.monotonic() + FORWARDED_TIMEOUT_SHARE * timeout_seconds
@@ -389,8 +383,6 @@ class Membership:
         except NodeError as error:
             return AdminResponse(error.code, str(error))
         return AdminResponse()
-
-    # ----------------------------------------------------------------- periodic work
 
     def run_maintenance(self) -> None:
         """Run the periodic membership tasks forever.

@@ -94,8 +94,6 @@ class SingleNodeGuard:
         self._logged = ("", False)  # the cluster id and ``is_silent`` of the last warning
         self.reason = ""  # why this node must not serve clients, as of the last poll
 
-    # ----------------------------------------------------------------- before there is a cluster
-
     @property
     def may_bootstrap(self) -> bool:
         """Whether this node has neither data nor peers."""
@@ -121,8 +119,6 @@ class SingleNodeGuard:
                 adopt_cluster_id(deps, claim.cluster_id, claim.sender)
                 return
             gevent.sleep(POLL_SECONDS)
-
-    # ----------------------------------------------------------------- conflict detection
 
     def check(self) -> None:
         """Raise WrongCluster while this node must not serve clients."""
@@ -189,8 +185,6 @@ class SingleNodeGuard:
 
     def _is_fresh(self, claim: Claim) -> bool:
         return self._clock() - claim.received_at < self._claim_ttl_seconds
-
-    # ----------------------------------------------------------------- messages
 
     def _describe_empty_disk(self, claim: Claim, *, is_silent: bool) -> str:
         node_id, path = self._raft.id, self._directory.path

@@ -124,17 +124,16 @@ class ApplyLag:
         return self._finished_a_round and self._clock() - self._round_started_at < MAX_ROUND_SECONDS
 
 
-# Derives round-trip times and the leader's commit index from ordinary Raft messages.
-#
-# A leader times each member's heartbeat responses. That includes the network, queueing in both
-# processes and, under write load, part of the member's fsync. A follower records the leader's
-# commit index, which may be beyond the end of its own log.
-
 SMOOTHING = 1 / 8  # RFC 6298 §2.3: how much a new sample changes the estimate
 
 
 class RoundTrips:
-    """The round-trip times from this node to each other member."""
+    """The round-trip times from this node to each other member.
+
+    A leader times each member's heartbeat responses. That includes the network, queueing in both
+    processes and, under write load, part of the member's fsync. A follower records the leader's
+    commit index, which may be beyond the end of its own log.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -190,14 +189,12 @@ class RoundTrips:
         self._smoothed_seconds.clear()
 
 
-# Counts client reads and writes, with their latencies and errors.
-#
-# A latency covers the node's part of a request and excludes HTTP processing. A read that is served
-# without waiting is counted in the lowest bucket.
-
-
 class RequestStats:
-    """Request statistics. Call ``rotate`` once a second."""
+    """Request statistics. Call ``rotate`` once a second.
+
+    A latency covers the node's part of a request and excludes HTTP processing. A read that is
+    served without waiting is counted in the lowest bucket.
+    """
 
     def __init__(self) -> None:
         self.writes = Histogram()

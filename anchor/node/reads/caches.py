@@ -40,19 +40,6 @@ class ReadCaches:
         self.keys_only.clear()
 
 
-# A cache of encoded key ranges, shared by all long reads.
-#
-# Reading and encoding a record takes microseconds, whereas sending its bytes again takes almost no
-# time. Programs list the same prefixes repeatedly, and most keys do not change in between.
-#
-# A *block* has the encoding of all keys between two bounds at one revision, and blocks do not
-# overlap. While the cache is in use, it records the revision of the last change to each key, so a
-# write costs one insertion. A key is the same at two revisions if it last changed at or before
-# both. A reader at another revision than the block's therefore reads only the other, *stale* keys.
-#
-# A full cache admits nothing until ``discard_unused`` has freed space, so a scan that is larger
-# than the cache keeps hitting its first part instead of evicting everything.
-
 MAX_BLOCKS = 8192
 MAX_CHANGED_BYTES = 2 << 20
 """The cache starts over when the changed keys take this much memory."""
@@ -80,7 +67,22 @@ class Block(NamedTuple):
 
 
 class RangeCache:
-    """The blocks of one encoding. Their memory is charged to ``budget``."""
+    """A cache of encoded key ranges, shared by all long reads.
+
+    Reading and encoding a record takes microseconds, whereas sending its bytes again takes almost
+    no time. Programs list the same prefixes repeatedly, and most keys do not change in between.
+
+    A *block* has the encoding of all keys between two bounds at one revision, and blocks do not
+    overlap. While the cache is in use, it records the revision of the last change to each key, so a
+    write costs one insertion. A key is the same at two revisions if it last changed at or before
+    both. A reader at another revision than the block's therefore reads only the other, *stale*
+    keys.
+
+    A full cache admits nothing until ``discard_unused`` has freed space, so a scan that is larger
+    than the cache keeps hitting its first part instead of evicting everything.
+
+    A cache has the blocks of one encoding. Their memory is charged to ``budget``.
+    """
 
     def __init__(self, machine: StateMachine, budget: ReclaimingBudget) -> None:
         self._machine = machine

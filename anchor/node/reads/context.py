@@ -210,8 +210,6 @@ class ReadContext:
             self._budget = None
 
 
-# Turns the sections of a response into chunks, at the speed at which the client takes them.
-
 CHUNK_BYTES = 64 << 10
 
 Section: TypeAlias = "bytes | Callable[[Any], Iterator[tuple[Any, bytes]]]"
@@ -223,7 +221,10 @@ the same bytes every time, in any blocks, because a suspended response continues
 
 
 class ResponseStream:
-    """An iterator over the chunks of a response. Raises a NodeError. Always ``close`` it."""
+    """Turns the sections of a response into chunks, at the speed at which the client takes them.
+
+    Iterating raises a NodeError. Always ``close`` it.
+    """
 
     def __init__(self, context: ReadContext, sections: Sequence[Section]) -> None:
         self._context = context

@@ -224,9 +224,6 @@ class KeysContaining:
             on_skip(record)
 
 
-# Lists sessions in the order of their numbers, which does not change between two pages.
-
-
 class ListedSession(NamedTuple):
     """A session and the number of its keys, which is None if the caller may not know it."""
 
@@ -235,7 +232,10 @@ class ListedSession(NamedTuple):
 
 
 def sessions_from(machine: StateMachine, start: bytes) -> Iterator[ListedSession]:
-    """Yield the sessions whose id is at least ``start``. Other greenlets run in between."""
+    """Yield the sessions whose id is at least ``start``. Other greenlets run in between.
+
+    The order of session numbers does not change between two pages.
+    """
     ids = [each for each in machine.session_ids() if each >= start]
     heapify(ids)  # a page needs only the first few, and sorting all would block the event loop
     yielder = Yielder()

@@ -266,8 +266,6 @@ class QueueWatch(NullFormat):
             for callback in self._callbacks.get(key, ()):
                 callback()
 
-    # ----------------------------------------------------------------- called by the hub
-
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
         if self._queue is not None:
             self._apply(self._queue, changes)

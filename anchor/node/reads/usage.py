@@ -142,15 +142,6 @@ class UsageMeter:
         }
 
 
-# Adds up keys by sub-prefix, in one pass and in memory that depends only on the limit.
-#
-# The keys arrive in order, so those of one sub-prefix are adjacent. A sub-prefix is complete when
-# the first key outside it arrives, and is then either among the largest so far or forgotten.
-#
-# A sub-prefix ends with the first separator that does not directly follow the prefix. The children
-# of ``""`` therefore include ``/registry/`` rather than ``/``, and ``app`` has the same children as
-# ``app/``, besides those such as ``apple/``.
-
 _NO_PREFIX = b"\0"  # no stored key starts with it
 _STEP_BYTES = 64 << 10  # read between two pauses; this takes about 0.1 ms
 _KEY_COST_BYTES = 512  # the time that a key takes, expressed in bytes
@@ -192,7 +183,17 @@ class _Largest:
 
 
 class Tally:
-    """The totals of a prefix. Call ``add`` for each range in key order, then ``finish`` once."""
+    """Adds up keys by sub-prefix, in one pass and in memory that depends only on the limit.
+
+    The keys arrive in order, so those of one sub-prefix are adjacent. A sub-prefix is complete when
+    the first key outside it arrives, and is then either among the largest so far or forgotten.
+
+    A sub-prefix ends with the first separator that does not directly follow the prefix. The
+    children of ``""`` therefore include ``/registry/`` rather than ``/``, and ``app`` has the same
+    children as ``app/``, besides those such as ``apple/``.
+
+    Call ``add`` for each range in key order, then ``finish`` once.
+    """
 
     def __init__(self, prefix: bytes, separator: bytes, limit: int) -> None:
         self._separator = separator

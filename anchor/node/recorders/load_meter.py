@@ -6,6 +6,20 @@ requests of a busy node pay only for that call.
 
 ``load_window.py`` keeps the counts, and :mod:`anchor.node.monitoring.load_report` reports them.
 ``python -m tests.benchmarks.load_meter`` measures the cost.
+
+Theory of operation
+===================
+
+Sampling limits the counting to a fixed share of a node's time. While the *budget* of samples lasts,
+every request is recorded with weight 1, and counts are exact. The budget refills at a constant
+rate. Once it is overdrawn, the meter draws the distance to the next sample from an exponential
+distribution, and each request covers a distance that grows with its size. A request of ``cost`` is
+thus sampled with probability ``p = 1 - exp(-cost / interval)``, whatever came before it, so no
+pattern in the traffic can hide a key, and a large response is rarely missed. A sample has the
+weight ``1 / p``, which makes every sum an unbiased estimate (the Horvitz-Thompson estimator).
+
+The interval doubles with each ``_DEBT_PER_DOUBLING`` samples of debt. It therefore settles where
+samples are taken as fast as the budget refills, and needs no estimate of the request rate.
 """
 
 from __future__ import annotations
@@ -24,21 +38,6 @@ from anchor.security.access_policy import current_caller
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
-# Samples requests, so that counting them takes a fixed share of a node's time.
-#
-# Theory of operation
-# ===================
-#
-# While the *budget* of samples lasts, every request is recorded with weight 1, and counts are
-# exact. The budget refills at a constant rate. Once it is overdrawn, the meter draws the distance
-# to the next sample from an exponential distribution, and each request covers a distance that grows
-# with its size. A request of ``cost`` is thus sampled with probability ``p = 1 - exp(-cost /
-# interval)``, whatever came before it, so no pattern in the traffic can hide a key, and a large
-# response is rarely missed. A sample has the weight ``1 / p``, which makes every sum an unbiased
-# estimate (the Horvitz-Thompson estimator).
-#
-# The interval doubles with each ``_DEBT_PER_DOUBLING`` samples of debt. It therefore settles where
-# samples are taken as fast as the budget refills, and needs no estimate of the request rate.
 
 _T = TypeVar("_T")
 
@@ -190,8 +189,6 @@ def once_per_key(accesses: Iterable[Access], response_bytes: int) -> list[Access
     return writes + shared or [Access(None, False, False, response_bytes)]
 
 
-# Tracks the watch streams that are behind. A stream that keeps up costs nothing here.
-
 MIN_BEHIND_SECONDS = 0.25  # Every busy stream is briefly behind.
 
 
@@ -211,7 +208,10 @@ class Stream(Protocol):
 
 
 class LaggingStreams:
-    """The streams that have changes left to send, in the order in which they fell behind."""
+    """The streams that have changes left to send, in the order in which they fell behind.
+
+    A stream that keeps up costs nothing here.
+    """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock

@@ -156,8 +156,6 @@ def _describe(request: SlowRequest) -> Document:
     }
 
 
-# Turns the traces of slow requests into records, at a bounded rate.
-
 MAX_PER_SECOND = 50
 """Further requests are only counted, so that recording cannot add to an overload."""
 
@@ -166,7 +164,10 @@ OUTLIER_FACTOR = 1.25
 
 
 class SlowRecorder:
-    """Takes the requests that have lasted at least ``threshold_seconds``. 0 turns it off."""
+    """Turns the traces of slow requests into records, at a bounded rate.
+
+    Takes the requests that have lasted at least ``threshold_seconds``. 0 turns it off.
+    """
 
     def __init__(self, threshold_seconds: float, log: SlowLog) -> None:
         self.threshold_seconds = threshold_seconds or math.inf

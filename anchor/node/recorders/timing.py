@@ -23,10 +23,6 @@ if TYPE_CHECKING:
     from anchor.node.events import Events
     from anchor.node.recorders.timeline import Timeline
 
-# Latency histograms, stored as plain lists of counts.
-#
-# Recording a sample takes about 0.2 µs, so it can be done for every request. There are four buckets
-# per doubling, which is fine enough for quantiles; ``/metrics`` exports every fourth bound.
 
 BUCKETS_PER_DOUBLING = 4
 DOUBLINGS = 22  # from 16 µs to 67 s
@@ -38,7 +34,12 @@ RECENT_SECONDS = 10
 
 
 class Histogram:
-    """A histogram of durations since the node started."""
+    """A histogram of durations since the node started.
+
+    Recording a sample takes about 0.2 µs, so it can be done for every request. There are four
+    buckets per doubling, which is fine enough for quantiles; ``/metrics`` exports every fourth
+    bound.
+    """
 
     __slots__ = ("counts", "sum_seconds")
 

@@ -68,8 +68,6 @@ class Forwarding:
         self._proposals: OrderedDict[int, Sequence[Batch]] = OrderedDict()
         self.renewals = Renewals(replica, self._renew)
 
-    # ----------------------------------------------------------------- as a follower
-
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
         """Send batches to the leader, in as few messages as their size allows."""
         part: list[Batch] = []
@@ -161,8 +159,6 @@ class Forwarding:
             self._clear_pending()
             self._stream = None
             self._replica.connection_lost()
-
-    # ----------------------------------------------------------------- as the leader
 
     def on_request(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
         """Serve a request from a node that considers this one the leader."""

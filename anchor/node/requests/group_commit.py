@@ -3,6 +3,20 @@
 These policies wait for returning clients, and for the event loop to drain its sockets.
 ``shared_rounds.py`` makes the leader wait for the writes of other members. ``wan_pipelining.py``
 instead overlaps rounds when members are far apart.
+
+Theory of operation
+===================
+
+Clients that get their responses together send their next requests together, while other requests
+have been queueing since the round began. Starting the next round at once would split the clients
+into two alternating groups, each with its own messages and fsync; with 16 clients that costs a
+third of the throughput. So the next round waits until nearly all clients of the last round have
+returned, or until no request has arrived for a while. It waits for at most half the duration of a
+round, because by then as many unrelated requests would have arrived.
+
+Some clients do not return soon, or send their next request to another member. A wait that brings
+back no more than half of them is fruitless, and the next rounds start immediately
+(``Backoff``). So fruitless waits are rare, and a single client never waits.
 """
 
 from __future__ import annotations
@@ -19,21 +33,6 @@ if TYPE_CHECKING:
 
     from anchor.replica.batch_policy import BatchPolicy
 
-# The group-commit policy: when to start the next round of writes, or of read-index requests.
-#
-# Theory of operation
-# ===================
-#
-# Clients that get their responses together send their next requests together, while other requests
-# have been queueing since the round began. Starting the next round at once would split the clients
-# into two alternating groups, each with its own messages and fsync; with 16 clients that costs a
-# third of the throughput. So the next round waits until nearly all clients of the last round have
-# returned, or until no request has arrived for a while. It waits for at most half the duration of a
-# round, because by then as many unrelated requests would have arrived.
-#
-# Some clients do not return soon, or send their next request to another member. A wait that brings
-# back no more than half of them is fruitless, and the next rounds start immediately
-# (``Backoff``). So fruitless waits are rare, and a single client never waits.
 
 MAX_EXPECTED_REQUESTS = 96  # with this many writes, the fixed cost of a round is negligible
 QUIET_SECONDS = 0.001  # without a new request
@@ -99,8 +98,6 @@ class GroupCommitPolicy:
         return True
 
 
-# Keeps a batch policy from waiting again and again for requests that do not come.
-
 MAX_IMMEDIATE_ROUNDS = 256
 
 
@@ -130,11 +127,6 @@ class Backoff:
             self._next_rounds = min(2 * self._next_rounds, MAX_IMMEDIATE_ROUNDS)
 
 
-# Delays a round until the event loop has read everything that has arrived.
-#
-# Requests that are still in socket buffers would otherwise need a round, and an fsync, of their
-# own. With 64 clients this raises write throughput by up to 20%.
-
 MAX_IDLE_WAIT_SECONDS = 0.003  # the longest wait for an event loop that is never idle
 
 
@@ -142,6 +134,9 @@ class IdleFlushPolicy:
     """A batch policy that waits for another policy, and then for the event loop to be idle.
 
     ``recheck`` must arrange for ``may_begin`` to be called soon. A single request never waits.
+
+    Requests that are still in socket buffers would otherwise need a round, and an fsync, of their
+    own. With 64 clients this raises write throughput by up to 20%.
     """
 
     def __init__(

@@ -132,8 +132,6 @@ class RequestPipeline:
         if has_found:
             replica.expire(now)
 
-    # ----------------------------------------------------------------- writes
-
     def _start_renewal(self, request: Write, session: int, pending: PendingRequest) -> None:
         if self._replica.raft.role is Role.LEADER:
             self._check_write(request)
@@ -213,8 +211,6 @@ class RequestPipeline:
             self._machine.recent.awaited_revision = None
         elif type(outcome) is Result:
             self._machine.recent.awaited_revision = outcome.revision - 1
-
-    # ----------------------------------------------------------------- reads
 
     def _start_read(self, request: Read, on_done: OnDone) -> None:
         consistency = request.consistency

@@ -242,8 +242,6 @@ class SnapshotManager:
             else datetime.fromtimestamp(taken_at, UTC).isoformat(timespec="seconds"),
         }
 
-    # ----------------------------------------------------------------- compaction
-
     def run(self) -> None:
         """Take snapshots when they are due and truncate the log, until the node stops."""
         while not self._stopped:
@@ -443,8 +441,6 @@ class SnapshotManager:
         snapshot = self._find(newest) if newest else None
         return snapshot.path.stat().st_mtime if snapshot else None
 
-    # ----------------------------------------------------------------- installed snapshots
-
     def on_installed(self, number: int) -> None:
         """Record that the Ready with this number replaced the state with a leader's snapshot."""
         self._installed_by = number
@@ -473,8 +469,6 @@ class SnapshotManager:
         # deleted.
         self._directory.snapshots.remove_old()
         self._directory.log.reclaim()
-
-    # ----------------------------------------------------------------- the native thread
 
     def scrub(self) -> bool:
         """Verify the next slice of the data on disk; return True at the end of a pass.
@@ -515,12 +509,6 @@ class SnapshotManager:
         return result
 
 
-# Decides when a member takes a snapshot, and how much of the log it keeps.
-#
-# All members apply the same entries, so they would all take snapshots at the same time. Each one
-# therefore offsets its schedule by its rank among the members. The offsets spread evenly over the
-# entry threshold, and over a quarter of the byte threshold.
-
 # This fraction of a threshold stays in the log before the newest snapshot, so that slow members can
 # catch up without a snapshot.
 TAIL_SHARE = 0.25
@@ -529,7 +517,12 @@ _SPREAD = 0.25  # of the byte threshold
 
 @dataclass(frozen=True, slots=True)
 class Thresholds:
-    """How much log may follow a snapshot before the next one is due."""
+    """How much log may follow a snapshot before the next one is due.
+
+    All members apply the same entries, so they would all take snapshots at the same time. Each one
+    therefore offsets its schedule by its rank among the members. The offsets spread evenly over the
+    entry threshold, and over a quarter of the byte threshold.
+    """
 
     entries: int
     size_bytes: int

@@ -253,8 +253,6 @@ class WatchHub:
         """The revision up to which every synced watcher has received its changes."""
         return self._deliveries[0].after if self._deliveries else self.revision
 
-    # ----------------------------------------------------------------- subscriptions
-
     def subscribe(
         self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int
     ) -> bool:
@@ -382,8 +380,6 @@ class WatchHub:
             if self._callbacks.get(callback) == number:
                 del self._callbacks[callback]
                 observe("a watch", callback)
-
-    # ----------------------------------------------------------------- called by the node
 
     def changed(self) -> None:
         """Schedule a dispatch for the end of this loop iteration, after the writers' responses."""

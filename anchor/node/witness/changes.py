@@ -148,8 +148,6 @@ class WitnessChanges:
         if old and old.location != location:
             self._delete_record(old)
 
-    # ----------------------------------------------------------------- the record
-
     def _check_replaceable(self, location: str, stored: Stored | None, *, force: bool) -> None:
         """Raise MembershipError if a new record would destroy what may belong to someone else."""
         if stored is None:
@@ -195,8 +193,6 @@ class WitnessChanges:
         except WitnessError as error:
             message = f"the unused witness record at {witness.location} was not deleted: {error}"
             self._coordinator.events.emit("membership", message, logging.WARNING)
-
-    # ----------------------------------------------------------------- the configuration
 
     def _commit_removal(self, next_location: str, deadline: float) -> None:
         """Commit a configuration without a witness.

@@ -98,13 +98,11 @@ class WitnessDriver:
         return partial(core.on_read, request.number, stored.data, stored.tag)
 
 
-# Keeps one store open between calls, because opening a store starts a process.
-
 IDLE_SECONDS = 35.0  # longer than the interval of the core's reads, and than a change
 
 
 class StoreSlot:
-    """The store of the location that was used last."""
+    """Keeps the last store open between calls, because opening a store starts a process."""
 
     def __init__(self, deps: NodeDependencies) -> None:
         self._deps = deps
@@ -138,11 +136,6 @@ class StoreSlot:
             self._store = None
 
 
-# Checks that the witness's storage accepts writes, and accepts them quickly.
-#
-# A healthy cluster only reads the record, so read-only credentials or slow writes would otherwise
-# show first during a failover. The check writes a scratch record, through a store of its own.
-
 INTERVAL_SECONDS = 300.0
 RECHECK_SECONDS = 10.0  # after the record becomes readable, and while writes fail or are slow
 REUSE_SECONDS = 0.5  # limits the writes that callers can cause
@@ -151,7 +144,13 @@ ATTEMPTS = 2  # one may fail or be slow by chance
 
 
 class WriteCheck:
-    """The result for the current witness. Start ``run`` in its own greenlet."""
+    """Checks that the witness's storage accepts writes, and accepts them quickly.
+
+    A healthy cluster only reads the record, so read-only credentials or slow writes would otherwise
+    show first during a failover. The check writes a scratch record, through a store of its own.
+
+    It keeps the result for the current witness. Start ``run`` in its own greenlet.
+    """
 
     def __init__(self, raft: Raft, stores: StoreSlot) -> None:
         self._raft = raft

@@ -99,17 +99,15 @@ class WitnessMemory:
         self._events.emit("disk", message, logging.WARNING)
 
 
-# Detects from the witness record that this node's disk has lost acknowledged writes.
-#
-# No peer knows what a degraded cluster has committed, but the record's floor is a committed entry.
-# Every holder that the record names has stored it, and every later leader has it. A node that lacks
-# it was rolled back, or was elected by one that was. It must not serve, or the revision would fall.
-
-
 def reason_to_stop(deps: NodeDependencies, record: WitnessRecord | None) -> str:
     """Return why this node must stop, or "".
 
     If another holder has the writes, the directory is marked as stale, so that it can rejoin.
+
+    No peer knows what a degraded cluster has committed, but the record's floor is a committed
+    entry. Every holder that the record names has stored it, and every later leader has it. A node
+    that lacks it was rolled back, or was elected by one that was. It must not serve, or the
+    revision would fall.
     """
     raft, directory, witness = deps.raft, deps.directory, deps.raft.configuration.witness
     if record is None or witness is None or record.witness_id != witness.id or record.is_fenced:

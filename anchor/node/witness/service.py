@@ -143,8 +143,6 @@ class WitnessService:
     def _latency_seconds(self) -> float:
         return max(self.driver.latency_seconds or 0.0, self.write_check.seconds)
 
-    # ----------------------------------------------------------------- changes
-
     def change(
         self, action: WitnessAction, location: str, *, force: bool, timeout_seconds: float
     ) -> None:
@@ -172,8 +170,6 @@ class WitnessService:
         self._coordinator.through_leader(
             lambda: self._changes.execute(change, deadline), forward, deadline, forwarded=forwarded
         )
-
-    # ----------------------------------------------------------------- background tasks
 
     @property
     def _pending(self) -> str:

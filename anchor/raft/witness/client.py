@@ -85,8 +85,6 @@ class WitnessClient:
             for member_id, incarnation in self.record.holders
         )
 
-    # ----------------------------------------------------------------- requests
-
     def tick(self) -> None:
         """Time out the outstanding request, or start the periodic read."""
         self._elapsed_ticks += 1
@@ -117,8 +115,6 @@ class WitnessClient:
         self._number += 1
         self._elapsed_ticks = 0
         self.request = self._outstanding = WitnessRequest(self._number, witness, data, tag)
-
-    # ----------------------------------------------------------------- responses
 
     def on_read(self, number: int, data: bytes | None, tag: str) -> None:
         """Handle the result of a read. ``data`` is None if there is no record."""

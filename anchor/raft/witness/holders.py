@@ -73,8 +73,6 @@ class Holders:
             and core.configuration.is_quorum_with_witness(member_ids)
         )
 
-    # ----------------------------------------------------------------- the record
-
     def next_record(self, record: WitnessRecord) -> WitnessRecord | None:
         """Return what to replace the record with, if anything. Its term is not a later one."""
         holders = self._due_holders()
@@ -114,8 +112,6 @@ class Holders:
         if self.suffice_within(healthy) or not configuration.is_quorum_with_witness(healthy):
             return None
         return healthy if min(map(match_index_of, healthy)) >= self._floor_index else None
-
-    # ----------------------------------------------------------------- the holders in use
 
     def _update(self) -> None:
         self._choose()

@@ -60,8 +60,6 @@ class RocksLog:
         except (ValueError, LogError) as error:
             raise CorruptionError(database.path, str(error)) from None
 
-    # Reading: raft.LogStorage.
-
     def hard_state(self) -> HardState:
         """Return the term and the vote."""
         return self._hard_state
@@ -113,8 +111,6 @@ class RocksLog:
     def configuration_entries(self) -> list[Entry]:
         """Return all configuration entries, oldest first."""
         return [self.entries(index, index, 0)[0] for index in self._configuration_indexes]
-
-    # Writing.
 
     def append(
         self,
@@ -301,8 +297,6 @@ class RocksLog:
         self._last_index, self._configuration_indexes = 0, []
         self.sizes.reset()
 
-    # Internals.
-
     def _check(self) -> None:
         """Raise ValueError or CorruptionError if the stored records are inconsistent."""
         first, last, snapshot = self.first_index(), self._last_index, self._snapshot
@@ -397,8 +391,6 @@ def check_install(compacted_index: int, snapshot: SnapshotMetadata) -> None:
         )
 
 
-# Estimates the size of the log after a given entry, to decide when to compact it.
-
 _MARK_BYTES = 64 << 10
 
 FREE_SPACE_DIVISOR = 8  # the log may use 1/N of the free space above the reserve
@@ -414,7 +406,10 @@ def max_log_bytes(spare_bytes: int) -> int:
 
 
 class LogSizes:
-    """Records the log's last index every 64 KiB, which takes a few KiB of memory in total."""
+    """Estimates the size of the log after a given entry, to decide when to compact it.
+
+    Records the log's last index every 64 KiB, which takes a few KiB of memory in total.
+    """
 
     def __init__(self) -> None:
         self._marks: deque[tuple[int, int]]  # (index, total bytes up to and including it)

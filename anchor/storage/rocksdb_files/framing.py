@@ -105,9 +105,7 @@ def _check_torn(path: Path, content: bytes, position: int, crc: int) -> None:
         raise CorruptionError(path, f"has a record of a wrong length at byte {position}")
 
 
-# CRC-32C (Castagnoli) with RocksDB's masking. Slow: meant for single suspect blocks.
-
-_POLYNOMIAL = 0x82F63B78  # reflected
+_POLYNOMIAL = 0x82F63B78  # CRC-32C (Castagnoli), reflected
 
 
 def _byte_remainder(byte: int) -> int:
@@ -133,7 +131,7 @@ def prefix_with_masked_crc(content: bytes, masked_crc: int) -> int | None:
 
 
 def masked_crc(content: bytes) -> int:
-    """Return the masked CRC of ``content``."""
+    """Return the masked CRC of ``content``. Slow: meant for single suspect blocks."""
     remainder = 0xFFFFFFFF
     table = _TABLE
     for byte in content:

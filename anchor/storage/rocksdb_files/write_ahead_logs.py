@@ -15,17 +15,17 @@ from anchor.storage.rocksdb_files.manifest import current_manifest, live_logs, r
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Checks that no writes are missing from the write-ahead logs, which RocksDB does not.
-#
-# Each record starts with the sequence number of its first change and its number of changes. The
-# sequence must have no gap across all logs, and the first log must continue from the manifest's
-# last sequence number.
 
 BATCH_HEADER = struct.Struct("<QI")
 
 
 def check_write_ahead_logs(database: Path) -> None:
-    """Raise CorruptionError if synced writes are certainly missing from the logs. Blocking."""
+    """Raise CorruptionError if synced writes are certainly missing from the logs. Blocking.
+
+    Each record starts with the sequence number of its first change and its number of changes. The
+    sequence must have no gap across all logs, and the first log must continue from the manifest's
+    last sequence number.
+    """
     manifest = current_manifest(database)
     parsed = read_manifest(manifest)
     in_tables = None if parsed is None else parsed.last_sequence
@@ -48,14 +48,15 @@ def check_write_ahead_logs(database: Path) -> None:
             expected = first + count
 
 
-# Tracks which of RocksDB's write-ahead logs holds the newest writes.
-#
-# RocksDB starts a new log whenever a memtable is full, during or between writes, without notice.
-# But each write extends exactly one log, so a log that has grown after a write contains that write.
-
-
 class CurrentLog:
-    """Call ``wrote`` right after each write, numbering the writes from 1."""
+    """Tracks which of RocksDB's write-ahead logs holds the newest writes.
+
+    RocksDB starts a new log whenever a memtable is full, during or between writes, without notice.
+    But each write extends exactly one log, so a log that has grown after a write contains that
+    write.
+
+    Call ``wrote`` right after each write, numbering the writes from 1.
+    """
 
     def __init__(self, database: Path) -> None:
         self._database = database

@@ -393,8 +393,6 @@ class RocksState:
         rocks.close(self.path, handles)
 
 
-# Sizes the state's block cache, which holds uncompressed blocks.
-
 _MEBIBYTE = 1 << 20
 _MIN_BYTES = 64 * _MEBIBYTE
 _MAX_BYTES = 1024 * _MEBIBYTE
@@ -410,6 +408,8 @@ class StateCache:
     large record has its own block and is read almost as fast from the page cache, whose memory the
     kernel can reclaim. A few hundred large records would fill this cache, so their size does not
     count. Neither does the history, whose millions of records are rarely read twice.
+
+    The cached blocks are uncompressed.
     """
 
     def __init__(self) -> None:
@@ -440,13 +440,13 @@ def _limit_bytes() -> int:
     return min(max(memory_bytes() // 16, 16 * _MEBIBYTE), _MAX_BYTES)
 
 
-# A new state that a restore fills, in bounded memory.
-
 MAX_UNFLUSHED_BYTES = 32 << 20
 
 
 class BulkState(RocksState):
-    """Waits for the disk while it is written, so ``write`` blocks.
+    """A new state that a restore fills, in bounded memory.
+
+    Waits for the disk while it is written, so ``write`` blocks.
 
     RocksDB's write stalls are off, because a node applies its own back pressure. Memtables would
     otherwise pile up whenever the input is faster than the disk.

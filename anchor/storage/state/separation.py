@@ -139,22 +139,21 @@ class RecordCache:
         return record
 
 
-# An in-memory index of the sizes of large values.
-#
-# A write that replaces or deletes a value may have to read it, for a watcher or for the history, so
-# a command of a few bytes can cost megabytes. The write queue asks this index in order to split its
-# batches by that cost, without a lookup for each write.
-#
-# The index is only an estimate, and the contents of the state never depend on it. Writes keep it
-# current. After a restart or a snapshot installation it starts empty, and the scrub fills it.
-
 LARGE_RECORD_BYTES = 16 << 10
 MAX_RECORDS = 1 << 16
 """The index takes about 7 MiB at this size, and ignores further records."""
 
 
 class LargeRecords:
-    """The sizes of large records, by the hash of their stored key."""
+    """The sizes of large records, by the hash of their stored key.
+
+    A write that replaces or deletes a value may have to read it, for a watcher or for the history,
+    so a command of a few bytes can cost megabytes. The write queue asks this index in order to
+    split its batches by that cost, without a lookup for each write.
+
+    The index is only an estimate, and the contents of the state never depend on it. Writes keep it
+    current. After a restart or a snapshot installation it starts empty, and the scrub fills it.
+    """
 
     def __init__(self) -> None:
         self._sizes: dict[int, int] = {}

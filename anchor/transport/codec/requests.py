@@ -1,6 +1,9 @@
-"""Encoding of forwarding, membership, identity and digest requests.
+"""Encoding of forwarding, membership, identity, digest, diagnostic and admin requests.
 
 Every decoder raises Malformed for invalid input.
+
+The wire protocol calls an admin request ``OrderRequest``. The first releases lack this message.
+They send the operation as JSON in an otherwise empty ``JoinRequest``.
 """
 
 from __future__ import annotations
@@ -336,9 +339,6 @@ def decode_digest(wire: bytes) -> tuple[Header, bytes | None]:
     return response.header, response.digest if response.known else None
 
 
-# Encoding of the request for a member's diagnostic report. The reports themselves are opaque.
-
-
 def encode_inspect(header: Header, request: InspectRequest) -> bytes:
     """Encode a request for a report."""
     return raft_pb2.InspectRequest(header=header, **_wire_fields(request)).SerializeToString()
@@ -354,11 +354,6 @@ def decode_inspect_response(wire: bytes) -> InspectResponse:
     """Decode a report, or the reason why there is none. Raises Malformed."""
     return _from_message(InspectResponse, parse(raft_pb2.InspectResponse, wire))
 
-
-# Encoding of admin requests, which the wire protocol calls ``OrderRequest``.
-#
-# The first releases lack this message. They send the operation as JSON in an otherwise empty
-# ``JoinRequest``.
 
 _TARGET_FIELD_TYPES = {"id": str, "address": str, "http_address": str, "voter": bool}
 _Wire = raft_pb2.OrderRequest

@@ -81,8 +81,6 @@ class PeerServer:
         self._server: RpcServer | None = None
         self.port = 0
 
-    # --- Lifecycle ---
-
     def start(self) -> None:
         """Bind and serve; raises PortInUse or BindFailed."""
         server = RpcServer(
@@ -127,8 +125,6 @@ class PeerServer:
         stream = self._appends.get(member_id)
         return 0.0 if stream is None else stream.last_activity(time.monotonic())
 
-    # --- Responses from the node ---
-
     def send_append_response(self, response: AppendEntriesResponse) -> None:
         """Send the response on the leader's newest stream, if there is one."""
         stream = self._appends.get(response.recipient)
@@ -151,8 +147,6 @@ class PeerServer:
         for stream in (self._appends.get(member_id), self._forwards.get(member_id)):
             if stream is not None:
                 stream.end(rejection)
-
-    # --- Streams ---
 
     def _append_entries(self, call: ServerCall) -> None:
         def on_message(wire: bytes) -> None:
@@ -218,8 +212,6 @@ class PeerServer:
         members = self._authenticator.members
         non_members = sum(1 for sender in streams if sender not in members)
         return new_sender not in members and non_members >= _MAX_UNTRUSTED
-
-    # --- Unary calls ---
 
     def _heartbeat(self, wire: bytes, call: ServerCall) -> bytes:
         """Handle an out-of-band heartbeat. Its Raft response returns on the leader's stream."""
@@ -304,8 +296,6 @@ class PeerServer:
         with self._membership_slot():
             response = self._handler.on_admin_request(request, _time_left(call))
         return codec.encode_response(response)
-
-    # --- Dispatch and error handling ---
 
     def _methods(self) -> dict[str, Method]:
         unary: dict[str, UnaryHandler] = {

@@ -100,8 +100,6 @@ class SnapshotService:
         if transfer is not None:
             transfer.cancel()
 
-    # --- Mutual exclusion ---
-
     def _take_over(self, transfer: _Transfer) -> None:
         older, self._current = self._current, transfer
         if older is not None:
@@ -109,8 +107,6 @@ class SnapshotService:
             older.cancel()
         if not self._lock.acquire(timeout=_TAKEOVER_SECONDS):
             raise too_many("snapshots at once")
-
-    # --- The transfer ---
 
     def _receive(
         self,

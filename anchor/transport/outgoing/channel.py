@@ -206,11 +206,6 @@ def to_transport_error(error: CallFailed, address: str) -> TransportError:
     return CallRejected(error.status.name.lower(), error.detail)
 
 
-# Adapts the size of messages to the throughput of a link.
-#
-# A message in flight is lost if the connection breaks, and it delays everything behind it. So the
-# send time of each chunk is measured, and the next chunk is sized to be sent within a target time.
-
 # the kernel accepts this much at once, so the first sample says little
 INITIAL_CHUNK_BYTES = 64 << 10
 MIN_CHUNK_BYTES = 16 << 10
@@ -222,6 +217,10 @@ class ChunkSizer:
 
     Call ``on_send_start`` and ``on_send_end`` around each chunk. Skip chunks below
     ``MIN_SAMPLE_BYTES``, whose timing is meaningless.
+
+    A message in flight is lost if the connection breaks, and it delays everything behind it. So the
+    send time of each chunk is measured, and the next chunk is sized to be sent within a target
+    time.
     """
 
     __slots__ = ("_max_bytes", "_started_at", "_target_seconds", "in_flight_bytes", "size_bytes")

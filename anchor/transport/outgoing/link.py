@@ -95,8 +95,6 @@ class Link:
         self._polled_at = self.last_activity_at
         self._resumed_at = 0.0
 
-    # --- Channels ---
-
     def header(self) -> codec.Header:
         """Build the header for messages to the member, with the current cluster ID."""
         return self._authenticator.header_to(self.member.id, self.member.incarnation)
@@ -207,8 +205,6 @@ class Link:
         """Whether there are enough samples to tell network latency from a passing delay."""
         return len(self._rtt_samples) >= _MIN_RTT_SAMPLES
 
-    # --- Events ---
-
     def on_response(self) -> None:
         """Record a response from the member."""
         self.last_contact_at = self.last_activity_at = self.last_response_at = time.monotonic()
@@ -285,8 +281,6 @@ class Link:
     def _notify_lost(self) -> None:
         for callback in list(self.on_lost):
             callback()
-
-    # --- Pings ---
 
     def ping(self, now: float, timeout_seconds: float) -> None:
         """Ping the member, unless a ping is in flight or the next one is not due."""
@@ -387,11 +381,6 @@ class Link:
         return ""
 
 
-# Logs the state changes of a link, one line per change.
-#
-# Each failure reason is logged once per outage, even if two reasons alternate. Two reasons are
-# expected for a while and are not warnings: the member is stopping, or it is still joining.
-
 _LOGGER = logging.getLogger("anchor.transport")
 _LOG_INTERVAL_SECONDS = 10.0  # minimum interval between lines about the same outage
 _MAX_REASONS = 16
@@ -399,7 +388,11 @@ _NO_DIGITS = {ord(digit): None for digit in "0123456789"}
 
 
 class LinkLog:
-    """Decides which changes of a connection are worth a line, and at which level."""
+    """Decides which changes of a connection are worth a line, and at which level.
+
+    Each failure reason is logged once per outage, even if two reasons alternate. Two reasons are
+    expected for a while and are not warnings: the member is stopping, or it is still joining.
+    """
 
     def __init__(
         self, member_id: str, address: str, clock: Callable[[], float] = time.monotonic

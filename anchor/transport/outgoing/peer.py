@@ -78,8 +78,6 @@ class Peer:
         self._last_append = time.monotonic()
         self.link.on_lost.append(self._cancel_stream)
 
-    # --- Sending ---
-
     def append(self, message: AppendEntries) -> None:
         """Queue an append. The runner opens a stream if there is none."""
         self._last_append = time.monotonic()
@@ -128,8 +126,6 @@ class Peer:
                 self._handler.on_message(message)
         except (Malformed, InvalidMessage) as error:
             _LOGGER.warning("invalid vote response from %s: %s", self.id, error)
-
-    # --- The AppendEntries stream ---
 
     def run(self) -> None:
         """Keep a stream open while there are appends, until closed. This is the runner greenlet."""
@@ -213,8 +209,6 @@ class Peer:
     def is_congested(self) -> bool:
         """Whether the stream is blocked by flow control or a full socket."""
         return self._stream is not None and not self._stream.is_writable
-
-    # --- Failure detection ---
 
     def check(self, now: float) -> None:
         """Ping the member if it is silent, and mark it as lost if it stays so."""

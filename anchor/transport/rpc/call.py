@@ -62,8 +62,6 @@ class Call(Stream):
         self._final_headers: Headers | None = None  # sent after the buffered bytes
         self._local_ended = False
 
-    # --- Sending ---
-
     @property
     def is_writable(self) -> bool:
         """Whether a message would be sent without buffering. ``on_writable`` signals that."""
@@ -152,8 +150,6 @@ class Call(Stream):
         if self._connection is not None:
             self._connection.http.streams.pop(self.stream_id, None)
             self._update_window()
-
-    # --- Receiving ---
 
     def receive(self, on_message: Callable[[bytes | None], None]) -> None:
         """Pass each message to ``on_message``, and then None at the end of the stream."""
@@ -264,12 +260,6 @@ def noop() -> None:
     """Do nothing. This is the default callback."""
 
 
-# Sizes a stream's receive window to what the link delivers in half a second.
-#
-# Data in flight delays the sender's later frames on the same connection, including the pings of a
-# peer that uses only one. So the window starts small and doubles with each update for as long as
-# the observed rate would fill it in less time. On a fast link it reaches its maximum quickly.
-
 # at least the default, which applies before SETTINGS (RFC 9113 §6.9.2)
 INITIAL_WINDOW_BYTES = 64 << 10
 _TARGET_SECONDS = 0.5
@@ -278,7 +268,14 @@ _SLOW_UPDATE_BYTES, _SLOW_UPDATE_SECONDS = 64 << 10, 0.05
 
 
 class ReceiveWindow:
-    """The receive window of one call. Call ``credit`` whenever ``is_update_due``."""
+    """Sizes a stream's receive window to what the link delivers in half a second.
+
+    Data in flight delays the sender's later frames on the same connection, including the pings of a
+    peer that uses only one. So the window starts small and doubles with each update for as long as
+    the observed rate would fill it in less time. On a fast link it reaches its maximum quickly.
+
+    Call ``credit`` whenever ``is_update_due``.
+    """
 
     __slots__ = ("_credited_at", "_max_bytes", "_size_bytes", "update_bytes")
 
