@@ -95,7 +95,11 @@ _key_of = attrgetter("key")
 def encode_range(
     source: RangeSource, cache: RangeCache, key_range: KeyRange, limit: int, *, keys_only: bool
 ) -> Iterator[Encoded]:
-    """Yield the encoded keys of a range: at most ``limit``, unless that is 0."""
+    """Yield the encoded keys of a range: at most ``limit``, unless that is 0.
+
+    Each pass takes the cached block at ``start``, or else reads the gap up to the next block. A
+    range that turns out to be long pins a snapshot, and then yields to other requests.
+    """
     context, start = source.context, key_range[0]
     end = _AFTER_ALL_KEYS if key_range[1] is None else key_range[1]
     count = size_bytes = steps = 0
@@ -122,20 +126,19 @@ def encode_range(
             start, steps = block.end, steps + 1
             context.read_bytes += len(block.data)
         else:
-            gap = start, cache.next_start(start, end)
-            records = source.read((start, key_range[1]) if gap[1] == end else gap, wanted)
-            if not (isinstance(records, list) or has_history or gap[1] == end):
+            gap, rest = (start, cache.next_start(start, end)), (start, key_range[1])
+            is_last = gap[1] == end
+            records = source.read(rest if is_last else gap, wanted)
+            is_short = False  # whether a few records are the whole response
+            if isinstance(records, list):
+                is_complete = not steps and (is_last or 0 < wanted == len(records))
+                is_short = is_complete and len(records) < MIN_CACHED_KEYS
+            elif not (has_history or is_last):
                 # This finds the changes since the revision once, instead of once for each gap.
                 has_history = True
-                list(source.read((start, key_range[1]), 1))
-            is_short = (
-                isinstance(records, list)
-                and len(records) < MIN_CACHED_KEYS
-                and (gap[1] == end or 0 < wanted == len(records))
-            )
+                list(source.read(rest, 1))
             batches = batches_of(without_values(records) if keys_only else records)
-            target = None if is_short and not steps else cache
-            parts = _encode_gap(batches, gap, wanted, target, source.revision)
+            parts = _encode_gap(batches, gap, wanted, None if is_short else cache, source.revision)
             start, steps = gap[1], steps + _STEPS_PER_READ
             del records, batches
         for part in parts:
