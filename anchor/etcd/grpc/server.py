@@ -344,6 +344,11 @@ class GrpcServer:
                 return
         self.run_in_worker(connection, call, message)
 
+    def end_running(self, connection: Connection, call: Call) -> None:
+        """Free a started unary call's slots in its connection and in admission control, once."""
+        connection.running_calls -= 1
+        self.admission.release(call)
+
     def run_in_worker(self, connection: Connection, call: Call, message: bytes) -> None:
         """Run the call in a worker greenlet, where it may block."""
         call.message, call.is_running = message, True
@@ -367,8 +372,7 @@ class GrpcServer:
             finally:
                 self.accounting.finish(connection.client.host, call, trace)
                 current_requester.set(None)
-                connection.running_calls -= 1
-                self.admission.release(call)
+                self.end_running(connection, call)
                 if call.held_bytes or call.reserved_bytes:
                     connection.release_request(call)
                 if call.response_bytes:
@@ -562,8 +566,7 @@ class _CallbackCall:
             accounting.count(self.host, call, len(response))
             trace = Trace.of_callback(call.started_at, call.upload_seconds)
             spawn_with_context(self._send, response, trace)
-        connection.running_calls -= 1
-        self._server.admission.release(call)
+        self._server.end_running(connection, call)
 
     def _send(self, response: bytes, trace: Trace) -> None:
         connection, call = self._connection, self._call
@@ -576,8 +579,7 @@ class _CallbackCall:
 
     def fail(self, error: EtcdError) -> None:
         """End the call with an error."""
-        self._connection.running_calls -= 1
-        self._server.admission.release(self._call)
+        self._server.end_running(self._connection, self._call)
         self._connection.finish(self._call, error.code, error.text)
         if self._call.is_running:
             self._connection.release_request(self._call)
