@@ -90,7 +90,7 @@ class DiskSpaceManager:
         space.poll()
         raft.set_free_space(space.level)
         if space.is_full:
-            self._writes.reject_queued(space.rejection_for)
+            self._writes.reject_queued(space.admit_or_reject)
         if space.is_full and raft.role is Role.LEADER and not self._is_transferring:
             self._is_transferring = True
             self._spawn(self._transfer_leadership)

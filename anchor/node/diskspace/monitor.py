@@ -120,7 +120,7 @@ class DiskSpaceMonitor:
 
         Raises DiskFull after ``WAITING_SHARE`` of the timeout.
         """
-        must_wait = any(takes_space(each) and not self.rejection_for(each) for each in commands)
+        must_wait = any(takes_space(each) and not self.admit_or_reject(each) for each in commands)
         if must_wait and not self._cleanup_done.wait(timeout_seconds * WAITING_SHARE):
             raise self._disk_full()
 
@@ -128,9 +128,9 @@ class DiskSpaceMonitor:
         """Wake all writes that wait for cleanup, because the node is stopping."""
         self._cleanup_done.set()
 
-    def check(self, command: bytes) -> None:
-        """Raise DiskFull or QuotaExceeded if the command must be rejected."""
-        error = self.rejection_for(command)
+    def admit(self, command: bytes) -> None:
+        """Like ``admit_or_reject``, but raise the error, such as DiskFull or QuotaExceeded."""
+        error = self.admit_or_reject(command)
         if error is not None:
             try:
                 raise error
@@ -139,8 +139,11 @@ class DiskSpaceMonitor:
                 # command.
                 del error
 
-    def rejection_for(self, command: bytes) -> NodeError | None:
-        """Return the error with which to reject the command, or None to accept it."""
+    def admit_or_reject(self, command: bytes) -> NodeError | None:
+        """Admit the command and return None, or return the error with which to reject it.
+
+        A write that is admitted while the quota is exceeded is charged to the quota's reserve.
+        """
         if self.is_full and (not self.accepts_deletions or takes_space(command)):
             return self._disk_full()
         if self.alarms and (error := alarm_rejection(self.alarms, command)):

@@ -69,7 +69,7 @@ class QuotaThrottle:
         if not space.is_over_quota:
             self._recheck_at = 0.0
         elif time.monotonic() >= self._recheck_at:  # A leader may also have sent batches back.
-            self._writes.reject_queued(space.rejection_for)
+            self._writes.reject_queued(space.admit_or_reject)
             self._recheck_at = time.monotonic() + _RECHECK_SECONDS
         return min(MAX_ROUND_BYTES, self._share())
 

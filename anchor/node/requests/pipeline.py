@@ -178,7 +178,7 @@ class RequestPipeline:
             raise WrongCluster(self._cluster_check.reason)
         if self._space.rejects_writes or self._space.alarms:
             for command in _commands_of(request):
-                self._space.check(command)
+                self._space.admit(command)
         if self._apply_stall.reason:
             raise StalledWrite(self._apply_stall.reason)
 

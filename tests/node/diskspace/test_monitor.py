@@ -134,18 +134,18 @@ def test_disk_is_full_below_the_reserve_and_recovers_with_hysteresis() -> None:
     assert not space.rejects_writes
     disk.free = 32 * MIB - 1
     disk.poll(space)
-    error = space.rejection_for(PUT)
+    error = space.admit_or_reject(PUT)
     assert isinstance(error, DiskFull)
     assert (error.status, error.code, error.retryable) == (507, "disk_full", True)
     assert "delete keys" in str(error)
-    assert space.rejection_for(DELETE) is None
+    assert space.admit_or_reject(DELETE) is None
     disk.free = 33 * MIB  # it would be full again at once
     disk.poll(space)
     assert space.is_full
     disk.free = 37 * MIB
     disk.poll(space)
     assert not space.rejects_writes
-    assert space.rejection_for(PUT) is None
+    assert space.admit_or_reject(PUT) is None
     full, recovered = disk.events.after(0)
     assert (full.kind, full.message.partition(":")[0]) == ("disk", "the disk is full")
     assert recovered.message.startswith("the disk has enough free space again")
@@ -289,7 +289,7 @@ def test_deletions_are_accepted_while_a_flush_fits() -> None:
         disk.free = free
         disk.poll(space)
         seen.append(space.level)
-        assert (space.rejection_for(DELETE) is None) == space.accepts_deletions
+        assert (space.admit_or_reject(DELETE) is None) == space.accepts_deletions
     assert seen == [
         FreeSpace.LOW,
         FreeSpace.VOTES_ONLY,
@@ -375,10 +375,10 @@ def test_over_quota_writes_are_rejected_and_deletions_accepted() -> None:
     space = disk.monitor(10 * MIB)
     disk.used = 10 * MIB
     disk.poll(space)
-    error = space.rejection_for(PUT)
+    error = space.admit_or_reject(PUT)
     assert isinstance(error, QuotaExceeded)
     assert (error.status, error.code, error.retryable) == (507, "quota_exceeded", False)
-    assert space.rejection_for(DELETE) is None
+    assert space.admit_or_reject(DELETE) is None
     assert "delete some keys" in str(error)
 
 

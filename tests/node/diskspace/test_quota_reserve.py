@@ -46,7 +46,7 @@ class FullNode:
         self.machine.apply([entry_of(self.machine.applied_index + 1, *writes, has_revisions=True)])
 
     def error(self, command):
-        return str(self.space.rejection_for(encode_command(command)) or "")
+        return str(self.space.admit_or_reject(encode_command(command)) or "")
 
     def fill(self, pattern):
         """Return the writes that are admitted while none of them is applied."""
