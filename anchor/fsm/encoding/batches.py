@@ -82,12 +82,36 @@ _Decoded: TypeAlias = "tuple[list[WriteFields], Sequence[Command | None], bytes]
 None stands for a command among those bytes that has no field but its transaction.
 """
 
-# A node applies a batch a moment after it has validated it. It keeps the payload and its commands
-# until then, by the payload's first bytes, to decode them once. That saves 40% of the time to
-# validate and decode ten transactions of three operations.
-_checked: dict[bytes, tuple[bytes, _Decoded]] = {}
 _CHECKED_KEY_BYTES = 128
 _MAX_CHECKED_BATCHES, _MAX_CHECKED_BATCH_BYTES = 16, 576 << 10
+
+
+class _CheckedBatches:
+    """Keeps the commands of validated batches until they are applied, to decode them once.
+
+    That saves 40% of the time to validate and decode ten transactions of three operations. A hit
+    requires the same bytes, so all callers in a process can share one instance.
+    """
+
+    def __init__(self) -> None:
+        self.entries: dict[bytes, tuple[bytes, _Decoded]] = {}  # by the payload's first bytes
+
+    def add(self, payload: bytes, decoded: _Decoded) -> None:
+        """Keep a payload of at least ``_CHECKED_KEY_BYTES`` with its commands."""
+        if len(self.entries) >= _MAX_CHECKED_BATCHES:  # Rejected batches are never taken.
+            self.entries.clear()
+        self.entries[payload[:_CHECKED_KEY_BYTES]] = payload, decoded
+
+    def take(self, payload: bytes) -> _Decoded | None:
+        """Remove and return what is kept of a payload, which may have gained suffixes since."""
+        checked_payload, decoded = self.entries.pop(payload[:_CHECKED_KEY_BYTES], (b"", None))
+        if decoded is None or not payload.startswith(checked_payload):
+            return None
+        writes, others, fields = decoded
+        return writes, others, fields + payload[len(checked_payload) :]
+
+
+_checked = _CheckedBatches()
 _decode_recent_authors = lru_cache(maxsize=4)(decode_authors)  # Consecutive batches repeat them.
 
 
@@ -176,18 +200,9 @@ def decode_batch(payload: bytes) -> Batch:
     Unknown fields and operations are errors too. If they were ignored, members of different
     versions would derive different states from the same log.
     """
-    writes, commands, rest = (_checked and _take_checked(payload)) or _read_common(payload)
+    writes, commands, rest = (_checked.entries and _checked.take(payload)) or _read_common(payload)
     batch, _ = _decode_rest(writes, commands, rest)
     return batch
-
-
-def _take_checked(payload: bytes) -> _Decoded | None:
-    """Remove and return what ``check_batch`` has decoded of a payload, if anything."""
-    checked_payload, decoded = _checked.pop(payload[:_CHECKED_KEY_BYTES], (b"", None))
-    if decoded is None or not payload.startswith(checked_payload):
-        return None
-    writes, others, fields = decoded
-    return writes, others, fields + payload[len(checked_payload) :]
 
 
 def _read_common(payload: bytes) -> _Decoded:
@@ -269,9 +284,7 @@ def check_batch(payload: bytes) -> int:
         del known.commands[:]
         rest = known.SerializeToString()
     if _CHECKED_KEY_BYTES <= size_bytes <= _MAX_CHECKED_BATCH_BYTES:
-        if len(_checked) >= _MAX_CHECKED_BATCHES:  # Rejected batches are never taken.
-            _checked.clear()
-        _checked[payload[:_CHECKED_KEY_BYTES]] = payload, (writes, batch.others, rest)
+        _checked.add(payload, (writes, batch.others, rest))
     return count
 
 

@@ -14,7 +14,7 @@ from tests.fsm.entries import update
 
 @pytest.fixture(autouse=True)
 def _nothing_checked(monkeypatch) -> None:
-    monkeypatch.setattr(batches, "_checked", {})
+    monkeypatch.setattr(batches, "_checked", batches._CheckedBatches())
 
 
 def _payload(value_bytes: int = 100) -> bytes:
@@ -32,9 +32,9 @@ def _outcome(payload: bytes) -> object:
 
 def test_checked_commands_are_reused_and_then_released() -> None:
     check_batch(_payload())
-    ((_, (_, others, _)),) = batches._checked.values()
+    ((_, (_, others, _)),) = batches._checked.entries.values()
     assert decode_batch(_payload() + clock_suffix(7)).others[0] is others[0]
-    assert not batches._checked
+    assert not batches._checked.entries
 
 
 @pytest.mark.parametrize("suffix", [clock_suffix(7), _payload(1)], ids=["clock", "commands"])
@@ -54,7 +54,7 @@ def test_a_batch_that_no_peer_would_receive_is_rejected() -> None:
 
 def test_batches_that_are_never_applied_take_bounded_memory() -> None:
     check_batch(_payload(batches._MAX_CHECKED_BATCH_BYTES))
-    assert not batches._checked
+    assert not batches._checked.entries
     for value_bytes in range(100, 200):
         check_batch(_payload(value_bytes))
-        assert 0 < len(batches._checked) <= batches._MAX_CHECKED_BATCHES
+        assert 0 < len(batches._checked.entries) <= batches._MAX_CHECKED_BATCHES
