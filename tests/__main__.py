@@ -63,7 +63,7 @@ def main(arguments: "list[str]") -> int:
             return run_all(*arguments[1:])
         if arguments[0] in STEPS:
             return STEPS[arguments[0]](*arguments[1:])
-        return run(environment(), "pytest", *arguments)
+        return run(environment(), "pytest", "--tier=all", *arguments)
     except (BuildError, OSError) as error:
         print(f"tests: {error}", file=sys.stderr)
         return 1

@@ -34,7 +34,7 @@ def run_checks(python: Path, *pytest_arguments: str) -> int:
         "generated code": [python, "proto/generate.py", "--check"],
         "types": [python, "-m", "mypy"],
         "documents, architecture and released names": [*pytest, "-q", *TESTS, *pytest_arguments],
-        "imports of the tests of all tiers": [*pytest, "--collect-only", "-qq"],
+        "imports of the tests of all tiers": [*pytest, "--tier=all", "--collect-only", "-qq"],
     }
     with ThreadPoolExecutor(2) as pool:
         passed = list(pool.map(_passes, commands, commands.values()))

@@ -69,8 +69,9 @@ def run_suite(tmp_path):
     return run
 
 
-def test_the_default_tier_neither_uses_system_tools_nor_imports_later_tiers(run_suite):
-    assert run_suite("--tier=default", SMALL_ENVIRONMENT="1") == {
+@pytest.mark.parametrize("arguments", ["--tier=default", "", ".", "tests/", "-k test_"])
+def test_the_default_tier_neither_uses_system_tools_nor_imports_later_tiers(run_suite, arguments):
+    assert run_suite(*arguments.split(), SMALL_ENVIRONMENT="1") == {
         "plain": "PASSED",
         "unmarked": "FAILED",
         "process": "PASSED",
@@ -88,6 +89,19 @@ def test_the_default_tier_neither_uses_system_tools_nor_imports_later_tiers(run_
 )
 def test_the_later_tiers_have_the_remaining_tests(run_suite, tier, names):
     assert run_suite(f"--tier={tier}") == dict.fromkeys(names, "PASSED")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "names"),
+    [
+        ("tests/soak", ["in_directory", "in_subdirectory"]),
+        ("tests/test_mixed.py::test_marked", ["marked"]),
+        ("-m system", ["marked", "marked_twice", "in_module"]),
+        ("--tier=all -k test_in_", ["in_module", "in_directory", "in_subdirectory"]),
+    ],
+)
+def test_paths_and_markers_select_from_all_tiers(run_suite, arguments, names):
+    assert run_suite(*arguments.split()) == dict.fromkeys(names, "PASSED")
 
 
 def test_ci_fails_a_skipped_test_and_a_default_test_that_starts_a_process(run_suite):
@@ -110,4 +124,4 @@ def collected(*arguments):
 def test_the_tiers_partition_the_real_tests():
     by_tier = [collected(f"--tier={tier}") for tier in TIERS]
     assert all(by_tier)
-    assert sorted(test for tests in by_tier for test in tests) == sorted(collected())
+    assert sorted(test for tests in by_tier for test in tests) == sorted(collected("--tier=all"))

@@ -8,6 +8,9 @@ A test is in the tier that ``PATHS`` gives it, unless its marker ``system`` or `
 later one. A run of one tier does not import a file whose path or ``pytestmark`` puts it in a later
 tier.
 
+Without ``--tier``, pytest runs the default tier, unless it is given ``-m`` or a path below
+``tests``. Those select from all tiers.
+
 With ``CI`` set in the environment, a test of the default tier fails if it starts a process, and a
 skipped test fails. The exception is a test that cannot apply to the machine because of its kernel
 or hardware; its reason starts with ``UNSUPPORTED``.
@@ -27,6 +30,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 TIERS = DEFAULT, SYSTEM, EXTENDED = "default", "system", "extended"
+ALL = "all"
 PATHS = {  # the longest path that matches decides
     "tests": DEFAULT,
     "tests/api/openapi/test_real_node.py": EXTENDED,
@@ -91,12 +95,25 @@ def _record_process_start(event: str, _arguments: object) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=TIERS, help="run only this tier")
+    parser.addoption("--tier", choices=(*TIERS, ALL), help="the tier to run")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if config.option.tier is None:
+        config.option.tier = ALL if config.option.markexpr or _selects_paths(config) else DEFAULT
     if "CI" in os.environ and config.getoption("tier") == DEFAULT:
         sys.addaudithook(_record_process_start)
+
+
+def _selects_paths(config: pytest.Config) -> bool:
+    """Return whether a path names a part of the suite. Editors pass ``.`` or ``tests``."""
+    root = config.rootpath.resolve()
+    paths = {(config.invocation_params.dir / each).resolve() for each in config.args}
+    return not paths <= {root, root / "tests"}
+
+
+def pytest_report_header(config: pytest.Config) -> str:
+    return f"tier: {config.getoption('tier')} (--tier selects another)"
 
 
 def _rank_of_path(path: Path, config: pytest.Config) -> int:
@@ -111,7 +128,7 @@ def _tier_of(item: pytest.Item, path_rank: int) -> str:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Skip what belongs to other tiers. Its imports take time, and may not be installed."""
-    if not (tier := config.getoption("tier")):
+    if (tier := config.getoption("tier")) == ALL:
         return None
     ranks = [_rank_of_path(collection_path, config)]
     if collection_path.is_dir():
@@ -128,7 +145,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if tier := config.getoption("tier"):
+    if (tier := config.getoption("tier")) != ALL:
         ranks = {path: _rank_of_path(path, config) for path in {item.path for item in items}}
         items[:] = [item for item in items if _tier_of(item, ranks[item.path]) == tier]
 
