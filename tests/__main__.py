@@ -1,6 +1,7 @@
 """Runs the tests on a machine that has only Python; ``.build/interpreters.py`` chooses which.
 
-``python3 -m tests [--default]``    runs the default tier: no root, and only packages from PyPI
+``python3 -m tests``                runs the default tier with a tenth of the random examples
+``python3 -m tests --default``      runs the default tier: no root, and only packages from PyPI
 ``python3 -m tests --quick``        checks lint, types, layers, documents and released names
 ``python3 -m tests --coverage``     requires full branch coverage of the pure packages
 ``python3 -m tests --system``       runs the system tier
@@ -38,6 +39,7 @@ from build_zipapp import (
 )
 from tests.support import quick
 from tests.support.plugins.branch_coverage import PURE_PACKAGES
+from tests.support.scale import REDUCED_SCALE
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -55,6 +57,8 @@ def main(arguments: "list[str]") -> int:
         switch_if_needed(["-m", "tests", *arguments])
         check_has_wheels(sys.platform)
         if not arguments:
+            scale = os.environ.setdefault("TEST_SCALE", str(REDUCED_SCALE))
+            print(f"tests: TEST_SCALE={scale} (1 runs all random examples)", flush=True)
             return run_default_tier()
         if arguments == ["--environment"]:
             print(environment())

@@ -18,6 +18,7 @@ from hypothesis import is_hypothesis_test, settings
 from anchor.system import gc_tuning
 from tests.support.plugins.branch_coverage import is_traced
 from tests.support.plugins.order import long_tests_first
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -39,7 +40,7 @@ pytest_plugins = [
 ]
 
 # A busy machine must not fail a test. A failure prints the data that reproduces it.
-settings.register_profile("anchor", deadline=None, print_blob=True)
+settings.register_profile("anchor", max_examples=scaled(100), deadline=None, print_blob=True)
 settings.load_profile("anchor")
 
 # A shell makes background jobs ignore SIGINT, and nohup ignores SIGHUP. Every process that the

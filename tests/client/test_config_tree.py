@@ -6,9 +6,10 @@ import pytest
 
 from anchor.client.config import snapshot as trees
 from anchor.client.config.snapshot import EMPTY, TreeBuilder
+from tests.support.scale import scaled
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_every_version_keeps_its_contents_and_knows_its_differences(seed, monkeypatch):
     monkeypatch.setattr(trees, "MAX_LEAF_KEYS", 4)
     rng = random.Random(seed)

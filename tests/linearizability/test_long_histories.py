@@ -13,6 +13,7 @@ from tests.linearizability.checker import check
 from tests.linearizability.generator import generate_history
 from tests.linearizability.history import Kind, Operation
 from tests.linearizability.search import Search
+from tests.support.scale import scaled
 
 
 @pytest.mark.system
@@ -39,7 +40,7 @@ def test_exhausted_search_is_reported_as_a_violation() -> None:
     assert check(generate_history(1, 200)) == []
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(scaled(5)))
 def test_one_stale_read_among_hundreds_shrinks_to_a_few_operations(seed: int) -> None:
     history = generate_history(seed, 300)
     index, read = random.Random(seed).choice(

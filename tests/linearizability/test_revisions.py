@@ -13,6 +13,7 @@ from tests.linearizability.builders import delete, get, lost, put, rejected
 from tests.linearizability.checker import check
 from tests.linearizability.history import Kind, Operation, Outcome
 from tests.linearizability.revisions import State, check_revisions
+from tests.support.scale import scaled
 
 
 def at(revision: int | None, key: str, operation: Operation) -> Operation:
@@ -186,7 +187,7 @@ def test_final_reads_prune_the_search() -> None:
     assert check_revisions([*unanswered, *reads], max_states=1000) is None
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(scaled(20)))
 def test_correct_store_is_accepted_and_a_falsified_read_is_detected(seed: int) -> None:
     history = Store(seed).history(150)
     assert check_revisions(history) is None

@@ -88,9 +88,10 @@ def pytest_arguments(tests: Sequence[str]) -> list[str]:
 
 
 def _run(arguments: Sequence[str], directory: Path) -> subprocess.CompletedProcess[str]:
-    # The child must not inherit pytest's own variables. Nor a fresh seed, with which a random test
-    # could miss the mutant by chance.
-    environment = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST", "TEST_SEED"))}
+    # The child must not inherit pytest's own variables. Nor a fresh seed or fewer examples, with
+    # which a random test could miss the mutant by chance.
+    omitted = ("PYTEST", "TEST_SEED", "TEST_SCALE")
+    environment = {k: v for k, v in os.environ.items() if not k.startswith(omitted)}
     return subprocess.run(
         [sys.executable, "-m", *arguments],
         cwd=directory,

@@ -11,6 +11,7 @@ from anchor.raft import AppendEntries, RequestVote, Role
 from tests.raft.harness import Cluster
 from tests.raft.messages import append_entries, append_response_to, request_vote, sent, vote
 from tests.raft.network import between
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from tests.raft.server import Server
@@ -173,7 +174,7 @@ def test_a_split_vote_ends_in_a_new_election() -> None:
     assert len(cluster.leaders()) == 1
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(scaled(20)))
 def test_a_rejected_candidate_retries_within_one_timeout(seed: int) -> None:
     """§5.2: after a split vote with the third member down, both retry at random times."""
     cluster = Cluster(3)

@@ -12,6 +12,7 @@ from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory, StorageError
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, fill, opened
 from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -98,7 +99,7 @@ def test_undamaged_directory_survives(target: Target, tmp_path: Path) -> None:
     assert target.survives(tmp_path / "w", mark, (target.path / mark).read_bytes())
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(scaled(10)))
 @pytest.mark.parametrize("pattern", ["*.sst", "MANIFEST-*", "CURRENT", "synced"])
 def test_flipped_byte_is_rejected_or_harmless(
     target: Target, tmp_path: Path, pattern: str, seed: int

@@ -8,6 +8,7 @@ from anchor.cli.commands.changes.diff_view import value_lines
 from anchor.cli.commands.changes.line_diff import hunks
 from anchor.client import Entry
 from anchor.reports.lines import Style
+from tests.support.scale import scaled
 
 
 def lines_of(old, new):
@@ -64,7 +65,7 @@ def test_the_changed_part_of_a_line_is_highlighted():
     assert (removed[1], added[1]) == (("3", Style.REMOVED_PART), ("45", Style.ADDED_PART))
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(scaled(6)))
 def test_edits_turn_the_old_lines_into_the_new_ones(seed):
     rng = random.Random(seed)
     for length, variety in ((5, 2), (40, 5), (600, 3), (600, 10**9)):

@@ -20,6 +20,7 @@ from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, frame
 from tests.etcd.watch.client import TIMEOUT_SECONDS, events_of
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
 from tests.http2.messages import with_prefix
+from tests.support.scale import scaled
 
 MAX_FRAME_BYTES = 16 << 10
 
@@ -82,7 +83,7 @@ def watching(node: MemoryNode, window: int, streams: int, per_stream: int):
         yield Watches(client, window, streams, per_stream)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(scaled(8)))
 def test_every_watch_gets_whole_revisions_in_order(node: MemoryNode, seed: int) -> None:
     rng = random.Random(seed)
     window = (5000, 65_535, 300_000, 1 << 30)[seed % 4]

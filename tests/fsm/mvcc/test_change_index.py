@@ -10,6 +10,7 @@ from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.write_buffer import WriteBuffer
 from tests.fsm.mvcc.support import Member
 from tests.fsm.stores import DictStore
+from tests.support.scale import scaled
 from tests.support.work import executed_lines
 
 READS = {
@@ -34,7 +35,7 @@ def test_later_writes_do_not_make_a_read_more_expensive(read):
     assert cost(400) < 1.5 * cost(40)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(scaled(10)))
 def test_undoing_the_changes_in_a_range_gives_its_earlier_state(seed, monkeypatch):
     monkeypatch.setattr(recent_changes, "MAX_SCANNED_REVISIONS", 3)
     monkeypatch.setattr(recent_changes, "MAX_INDEX_GAP_REVISIONS", 2)

@@ -20,6 +20,7 @@ from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS, MIN_SCAN_KEYS
 from tests.fsm.mvcc.support import Member
 from tests.fsm.stores import DictStore
+from tests.support.scale import scaled
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
 
@@ -28,7 +29,7 @@ def _operation(rng: random.Random, key: bytes) -> Put | DeleteRange:
     return Put(key, b"%d" % rng.randrange(9)) if rng.random() < 0.6 else DeleteRange(key)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(scaled(20)))
 def test_ranges_and_replaced_records_match_the_state_at_each_revision(
     seed: int, *, separates: bool
 ) -> None:

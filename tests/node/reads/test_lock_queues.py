@@ -10,6 +10,7 @@ from anchor.fsm.encoding.records import (
     with_expiry,
 )
 from anchor.node.reads.lock_queues import LockQueue
+from tests.support.scale import scaled
 
 SESSIONS = [number.to_bytes(8, "big") + bytes(8) for number in range(1, 7)]
 ACTIONS = st.tuples(
@@ -55,7 +56,7 @@ def act(state, revision, action, session, limit):
         state[b"l/nested/" + key] = state[b"l/ab"] = revision, session
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=scaled(150), deadline=None)
 @given(st.lists(st.lists(ACTIONS, min_size=1, max_size=2), max_size=25))
 def test_holders_follow_the_rule_and_every_change_is_reported(revisions):
     queue, state = LockQueue(b"l/"), {}

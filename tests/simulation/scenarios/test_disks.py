@@ -10,11 +10,12 @@ from anchor.node.membership.auto_replace import other_voters, required_index, vo
 from tests.simulation.faults.lost_disk import propose_replacement, replace_disk
 from tests.simulation.plan import Plan
 from tests.simulation.scenarios.scenario import Scenario, scripted
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from tests.simulation.world.node import Node
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 
 
 def roll_back_a_write(scenario: Scenario) -> Node:

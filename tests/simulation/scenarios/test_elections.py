@@ -6,8 +6,9 @@ import pytest
 
 from anchor.raft import TransferInProgress
 from tests.simulation.scenarios.scenario import scripted
+from tests.support.scale import scaled
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 
 
 @SEEDS

@@ -11,12 +11,13 @@ from anchor.raft import EntryKind
 from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.workloads.requests import Deduplication
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from tests.simulation.scenarios.scenario import Scenario, ScriptedClient
     from tests.simulation.world.node import Node
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 
 
 def lose_the_response(scenario: Scenario, leader: Node, writer: ScriptedClient) -> None:

@@ -16,6 +16,7 @@ import pytest
 
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.world.node import Node
+from tests.support.scale import scaled
 
 TIMEOUT_MS = 1000.0
 FOREVER_MS = 4000.0
@@ -68,7 +69,7 @@ def test_a_leader_with_a_lease_is_replaced_after_one_timeout(fault: str, voters:
     assert 0.8 * TIMEOUT_MS < outcome.write_ms < 1.1 * TIMEOUT_MS
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(scaled(4)))
 def test_probes_do_not_change_what_a_pause_of_the_leader_causes(seed: int) -> None:
     outcomes = {fail_leader("pause", 1200.0, seed, probes=probes) for probes in (False, True)}
     assert len(outcomes) == 1

@@ -20,6 +20,7 @@ from tests.simulation.faults.admin import Join
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.scenarios.witness_scenario import write
 from tests.simulation.world.witness import WitnessConditions
+from tests.support.scale import scaled
 
 DEAD_MS = 4000.0
 POLL_MS = DEAD_MS / 10
@@ -119,7 +120,7 @@ def group_of(size, spares, seed=0, dead_ms=DEAD_MS):
 
 
 @SIZES
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(scaled(2)))
 @pytest.mark.parametrize("order", ["delete first", "create first"])
 def test_replacing_every_host_keeps_the_quorum(size, order, seed):
     with group_of(size, size, seed) as (scenario, group):

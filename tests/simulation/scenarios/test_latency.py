@@ -7,8 +7,9 @@ import pytest
 from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
 from tests.simulation.world.node import LATENCY_KNOWN_MS
+from tests.support.scale import scaled
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 ONE_WAY_MS = 100.0
 OVERHEAD_MS = 20.0  # disk syncs, jitter, and the interval between rounds
 

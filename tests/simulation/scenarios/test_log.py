@@ -9,12 +9,13 @@ import pytest
 from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.world.disk import WRITES_PER_FLUSH
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from tests.simulation.scenarios.scenario import Scenario
     from tests.simulation.world.node import Node
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 
 
 @SEEDS

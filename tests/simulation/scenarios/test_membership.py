@@ -12,11 +12,12 @@ from anchor.raft import Configuration, Member, NotReady
 from tests.simulation.faults.admin import ChangeMembers, Join, with_learners
 from tests.simulation.faults.lost_disk import propose_replacement
 from tests.simulation.scenarios.scenario import scripted
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from tests.simulation.scenarios.scenario import Scenario
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 
 
 def with_voter(configuration: Configuration, node_id: str) -> Configuration:

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.simulation.scenarios.scenario import scripted
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from tests.simulation.world.node import Node
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 
 
 def value_at(node: Node) -> str | None:

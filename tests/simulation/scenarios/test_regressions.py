@@ -14,6 +14,7 @@ from tests.simulation.plan import Plan
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.simulation import Simulation
 from tests.simulation.workloads.requests import Deduplication
+from tests.support.scale import scaled
 
 
 @pytest.mark.system
@@ -69,7 +70,7 @@ def test_replacement_does_not_vote_as_its_previous_incarnation() -> None:
         scenario.until(scenario.established_leader)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_session_survives_use_right_after_a_leader_pause(seed: int) -> None:
     """The session used to expire: the leader stamped the use before updating its clock."""
     with scripted(seed, session_ttl_ms=1000) as scenario:

@@ -11,8 +11,9 @@ import pytest
 from anchor.fsm import Compact, encode_command
 from tests.simulation.faults.admin import IgnoredOutcome
 from tests.simulation.scenarios.scenario import scripted
+from tests.support.scale import scaled
 
-SEEDS = pytest.mark.parametrize("seed", range(3))
+SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 LARGE = [str(number) * 800 for number in range(3)]  # too large for the leader's log cache
 
 

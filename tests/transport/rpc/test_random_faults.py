@@ -15,6 +15,7 @@ from anchor.transport.rpc.client import ClientCall, Connector
 from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import RpcServer
 from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 from tests.transport.grpcio import MANY, ONE
 from tests.transport.rpc.support import LIMIT, echo_methods, soon
 
@@ -88,7 +89,7 @@ class FaultInjector:
         self._serve(self.address)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_each_call_ends_exactly_once_under_random_faults(
     seed: int, caplog: pytest.LogCaptureFixture
 ) -> None:

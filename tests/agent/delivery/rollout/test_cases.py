@@ -6,9 +6,10 @@ import pytest
 
 from tests.agent.delivery.rollout.simulation import World
 from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 
-@pytest.fixture(params=range(2))
+@pytest.fixture(params=range(scaled(2)))
 def world(request):
     """Three hosts that run the value "one"."""
     with contextlib.closing(World(FIRST_SEED + request.param)) as world:

@@ -7,6 +7,7 @@ import pytest
 from anchor.conventions.rollouts import DIED, host_states, state_of
 from tests.agent.delivery.rollout.simulation import World, is_bad
 from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 
 class Episode:
@@ -149,7 +150,7 @@ def simulate(seed):
             Episode(world).run()
 
 
-@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 24))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(24)))
 def test_the_guarantees_hold(seed):
     simulate(seed)
 

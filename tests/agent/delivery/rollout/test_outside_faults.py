@@ -7,9 +7,10 @@ import pytest
 
 from tests.agent.delivery.rollout.simulation import World
 from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 SEEDS = [
-    pytest.param(FIRST_SEED + each, marks=[pytest.mark.extended] if each >= 6 else [])
+    pytest.param(FIRST_SEED + each, marks=[pytest.mark.extended] if each >= scaled(6) else [])
     for each in range(60)
 ]
 

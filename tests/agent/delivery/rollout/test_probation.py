@@ -7,9 +7,10 @@ import pytest
 from anchor.agent.delivery.probation import PROBATION_SECONDS
 from tests.agent.delivery.rollout.simulation import World
 from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.scale import scaled
 
 
-@pytest.fixture(params=range(FIRST_SEED, FIRST_SEED + 2))
+@pytest.fixture(params=range(FIRST_SEED, FIRST_SEED + scaled(2)))
 def world(request):
     """Four hosts that run the value "one"."""
     with contextlib.closing(World(request.param)) as world:
