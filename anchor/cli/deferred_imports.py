@@ -41,7 +41,6 @@ _TABLE = {
     ".cli.options.loader": ".cli.options.etcd_flags",
     ".cli.options.options": "shlex .settings",
     ".cli.options.value_types": "decimal shlex .conventions.durations .conventions.units",
-    ".cli.parse.client_commands": "textwrap",
     ".cli.parse.parser": ".cli.parse.dashboard .cli.parse.node .cli.usage.manual .settings",
     ".cli.parse.sources": ".security.x509",
     ".cli.remote.history": ".client.download .client.partial_listing",

@@ -47,7 +47,7 @@ def test_the_offered_flags_are_accepted_and_include_those_in_the_help(name):
         words = (*name.split(), "x", flag.flag, *["1"] * (not flag.is_switch))
         errors = getattr(plan(*words), "lines", ())
         assert not re.search("unknown flag|not apply|: applies (only )?to|remove this", str(errors))
-    if name not in {"", "help"} and not name.startswith(("snapshot", "secure")):
+    if name not in {"", "help"}:
         listed = re.findall(r"^  (--[a-z-]+)", plan(*name.split(), "--help").text, re.MULTILINE)
         assert set(listed) <= {flag.flag for flag in flags}
 

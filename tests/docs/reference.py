@@ -10,7 +10,12 @@ import anchor.testing
 from anchor.api.admin.etcd_metrics import ETCD_METRICS
 from anchor.api.openapi.document import _AREAS
 from anchor.api.openapi.errors import ERRORS
-from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS, SUBCOMMAND_OPTIONS
+from anchor.cli.options.options import (
+    DASHBOARD_OPTIONS,
+    NODE_CONFIG_OPTION,
+    NODE_OPTIONS,
+    SUBCOMMAND_OPTIONS,
+)
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS, syntax_of
 from anchor.cli.usage import manual
 from anchor.node.monitoring.metric_definitions import SECTIONS
@@ -44,11 +49,18 @@ def command_line():
     note = "A subcommand's own flags are in brackets, and its `--help` explains them."
     yield section("## Subcommands", entries, note)
     yield section("## Flags", ())
-    for group in dict.fromkeys(each.group for each in options):
-        chosen = (each for each in options if each.group == group)
-        yield section(
-            f"### {group}", (item(f"{o.flag} {o.metavar}".strip(), o.help) for o in chosen)
-        )
+    for group in dict.fromkeys(each.group for each in (*NODE_OPTIONS, *DASHBOARD_OPTIONS)):
+        yield section(f"### {group}", (flag_item(each) for each in options if each.group == group))
+    note = (
+        "Subcommands that connect to a cluster take these flags. Each but `--config` is also a "
+        "variable, such as `ANCHOR_ENDPOINTS`, and `ANCHOR_TOKEN` can hold the token itself. Only "
+        "reads take `--consistency`, and `dashboard` takes no `--timeout`."
+    )
+    yield section("## Connecting", map(flag_item, (*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION)), note)
+
+
+def flag_item(option):
+    return item(f"{option.flag} {option.metavar}".strip(), option.help)
 
 
 def api():

@@ -482,6 +482,11 @@ SUBCOMMANDS = {
         "first, and nothing is written if it is invalid or incomplete. With --prefix, unchanged "
         "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo takes "
         "back. --prune asks first, and spares locks, schedules and expiring keys.",
+        examples=(
+            "anchor.pyz import app.yaml --prefix app/ --flatten",
+            "anchor.pyz import app.jsonl",
+        ),
+        page="keys",
         options=IMPORT_OPTIONS, switches=IMPORT_SWITCHES, check=_check_import,
         what_to_check="those keys",
     ),
@@ -496,6 +501,11 @@ SUBCOMMANDS = {
         "Values stay text, and nothing is written if the format cannot hold a key. To read such "
         "a file back, give import --prefix, and --flatten (json, yaml, toml) or "
         "--format env-expand.",
+        examples=(
+            "anchor.pyz export --prefix app/ app.jsonl",
+            "anchor.pyz export --prefix app/ --format yaml",
+        ),
+        page="keys",
         options=(PREFIX_OPTION, FORMAT_OPTION, AT_OPTION, REVISION_OPTION, *ARCHIVE_OPTIONS),
         switches=(TYPED_SWITCH, KEEP_CASE_SWITCH),
         check=_check_export, is_read=True,

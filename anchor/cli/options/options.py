@@ -357,3 +357,8 @@ TOKEN_VARIABLE = "ANCHOR_TOKEN"  # noqa: S105 - a variable name
 INTERNAL_VARIABLES = {SUPERVISED_VARIABLE, WATCH_KEY, WATCH_REVISION, WATCH_CHANGED}
 INTERNAL_VARIABLES |= {LOCK_TOKEN_VARIABLE, TICK_TIME, TICK_PREVIOUS, TOKEN_VARIABLE}
 INTERNAL_VARIABLES |= {"ANCHOR_BINARY"}  # names the server for anchor.testing
+
+
+def node_option(name: str) -> Option:
+    """Return the option of a node that has this name."""
+    return next(option for option in NODE_OPTIONS if option.name == name)

@@ -174,7 +174,7 @@ def translate(arguments: Sequence[str]) -> list[str]:
     positionals = [each.words[0] for each in grouped if not each.is_flag]
     if positionals == ["version"]:
         return ["--version"]
-    if positionals == ["witness"]:
+    if positionals == ["witness"] and not {"--help", "-h"} & {*arguments}:
         return translate([*arguments[:end], "status", *rest])
     if positionals[:1] == ["help"] and (alias := _match(positionals[1:], COMMAND_ALIASES)):
         return ["help", *COMMAND_ALIASES[alias].split()]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import textwrap
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -26,7 +24,7 @@ from anchor.cli.parse.subcommands import (
     load,
     syntax_of,
 )
-from anchor.cli.usage.help import EXIT_CODES, POINT_HELP, WIDTH, format_options
+from anchor.cli.usage.help import Help, subcommand_help
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -47,7 +45,7 @@ def parse(name: str, arguments: Sequence[str], environ: Mapping[str, str], progr
     switches = (JSON_SWITCH, *subcommand.switches)
     flags = read_flags(arguments, options, switches, problems, node_flag_errors(name))
     if flags.has_help:
-        return Show(_help(name, subcommand, program))
+        return Show(subcommand_help(program, help_of(name)))
     # An invalid variable is an error only for the subcommands that use it.
     sources = client_sources(flags, environ, connection_options(subcommand), problems)
     line = CommandLine(program, name, arguments, environ, flags, problems)
@@ -140,16 +138,17 @@ def _wildcard_warnings(line: CommandLine, subcommand: Subcommand, sources: Sourc
     ]
 
 
-def _help(name: str, subcommand: Subcommand, program: str) -> str:
-    entry = SUBCOMMANDS[name]
-    options = [*connection_options(subcommand), *subcommand.options, NODE_CONFIG_OPTION]
-    usage, *command = re.split(r"(?= \[?-- )", entry.synopsis)  # options precede "-- COMMAND"
-    lines = [f"{program} {usage} [options]{''.join(command)}: {entry.summary}"]
-    if subcommand.details:
-        lines += ["", textwrap.fill(subcommand.details, WIDTH)]
-    lines += ["", "Options", format_options((*options, *syntax_of(name).switches))]
-    if any(option.metavar == "POINT" for option in options):
-        lines += ["", POINT_HELP]
-    lines += ["", "Connection options can also be set as ANCHOR_ENDPOINTS, ANCHOR_CA and so on."]
-    lines.append(EXIT_CODES)
-    return "\n".join(lines)
+def help_of(name: str) -> Help:
+    """Return the parts of a client subcommand's ``--help``."""
+    entry, subcommand = SUBCOMMANDS[name], load(name)
+    consistency = [each for each in connection_options(subcommand) if each.name == "consistency"]
+    return Help(
+        entry.synopsis,
+        entry.summary,
+        subcommand.examples,
+        subcommand.page,
+        subcommand.details,
+        (*subcommand.options, *syntax_of(name).switches, *consistency),
+        connects=True,
+        has_exit_codes=True,
+    )

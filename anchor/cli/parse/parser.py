@@ -22,7 +22,7 @@ from anchor.cli.parse.subcommands import (
     takes_value,
 )
 from anchor.cli.usage import manual
-from anchor.cli.usage.help import format_columns, overview, usage_hint
+from anchor.cli.usage.help import Help, group_help, overview, subcommand_help, usage_hint
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -75,8 +75,17 @@ def _parse_subcommand(
 ) -> Plan:
     if name in SUBCOMMANDS:
         return client_commands.parse(name, arguments, environ, program)
-    line, subcommand = read_local(name, arguments, environ, program), load_local(name)
-    return Show(subcommand.help(program)) if line.flags.has_help else subcommand.parse(line)
+    line = read_local(name, arguments, environ, program)
+    return Show(_local_help(line)) if line.flags.has_help else load_local(name).parse(line)
+
+
+def _local_help(line: CommandLine) -> str:
+    declared = load_local(line.subcommand).help
+    if isinstance(declared, Help):
+        return subcommand_help(line.program, declared)
+    if line.operands and line.operands[0] in declared:
+        return subcommand_help(line.program, declared[line.operands[0]])
+    return group_help(line.program, [*declared.values()])
 
 
 def read_local(
@@ -95,25 +104,24 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
     command, *words = words or ("",)
     if command != "help" or not words:
         names = {task: [entry.name for entry in entries] for task, entries in TASKS.items()}
-        return Show(_group_help(command) or overview(program, names))
+        return Show(_group_help(command, program) or overview(program, names))
     pages = manual.pages()
     name = " ".join(words).lower()
     if name in pages or name in manual.MOVED_PAGES:  # a subcommand of that name still has --help
         return Show(manual.page(name), is_page=True)
     subcommand = _find_subcommand(words)
     if subcommand is not None:
-        return _parse_subcommand(subcommand, [*subcommand.split(), "--help"], environ, program)
-    if text := _group_help(name):
+        return _parse_subcommand(subcommand, ["--help", *words], environ, program)
+    if text := _group_help(name, program):
         return Show(text)
     error = f"help: {printable(name, 60)}: unknown page or subcommand{_suggestion(name)}"
     return UsageErrors((f"{error}; the pages are {', '.join(pages)}",))
 
 
-def _group_help(word: str) -> str | None:
+def _group_help(word: str, program: str) -> str | None:
     """Return the list of the subcommands that begin with a word such as ``token``, if any do."""
-    entries = [each for name, each in ALL_SUBCOMMANDS.items() if name.startswith(f"{word} ")]
-    rows = format_columns((each.synopsis, each.summary) for each in entries)
-    return f"Subcommands (each has its own --help)\n{rows}" if entries else None
+    group = [client_commands.help_of(name) for name in SUBCOMMANDS if name.startswith(f"{word} ")]
+    return group_help(program, group) if group else None
 
 
 def _find_subcommand(arguments: Sequence[str]) -> str | None:

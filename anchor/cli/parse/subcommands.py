@@ -29,6 +29,7 @@ from anchor.conventions.text import joined, printable
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+    from anchor.cli.usage.help import Help
     from anchor.client import Client
 
 
@@ -206,7 +207,11 @@ class Subcommand(NamedTuple):
     """Returns the exit code, and leaves client errors to :mod:`anchor.cli.commands.dispatch`."""
     operands: tuple[int, int]
     """The minimum and maximum count."""
-    details: str = ""
+    details: str
+    examples: tuple[str, ...]
+    """Shell commands that run ``anchor.pyz``, the common case first."""
+    page: str
+    """The manual page that covers it."""
     options: tuple[Option, ...] = ()
     switches: tuple[Option, ...] = ()
     check: Callable[[CommandLine], Iterable[str]] = lambda _: ()
@@ -246,8 +251,8 @@ class LocalSubcommand(NamedTuple):
     """Declares a subcommand that works on this machine, with or without a running cluster."""
 
     parse: Callable[[CommandLine], Plan]
-    help: Callable[[str], str]
-    """Returns the ``--help`` text, given the program's name."""
+    help: Help | Mapping[str, Help]
+    """Its ``--help``, or that of each action."""
     syntax: Syntax = Syntax()
     misplaced: Mapping[str, str] = MappingProxyType({})
     """The errors for flags that belong to other commands."""

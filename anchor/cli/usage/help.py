@@ -1,29 +1,32 @@
-"""The top-level ``--help`` text, and the parts that the help texts of subcommands share."""
+"""Formats ``--help``: the overview, and the help of a subcommand or a group of them."""
 
 from __future__ import annotations
 
 import os
+import re
 import textwrap
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.usage import manual
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from anchor.cli.options.options import Option
 
 WIDTH = 80
 _LEFT_COLUMN_WIDTH = 28
 
-EXIT_CODES = """\
+_EXIT_CODES = """\
 Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 conflict or txn
 conditions not met, 5 no leader, 6 lock held by another client, 7 unreachable."""
 
-POINT_HELP = """\
+_POINT_HELP = """\
 POINT is a revision (4711), an age (10m, 1h30m, 2d) or a date and time
 ('2026-03-01 09:30', 2026-03-01T08:30:00Z). Without a zone it is local time."""
+
+_CONNECTING = "Connecting: --endpoints HOST:PORT,...; 'help connecting' has TLS and --timeout"
 
 _OVERVIEW = """\
 anchor: a strongly consistent key-value store on Raft, in one file.
@@ -49,6 +52,66 @@ Manual (read a page with: {program} help NAME; 'help flags' has all flags)
 """
 
 
+class Help(NamedTuple):
+    """The parts of a subcommand's ``--help``."""
+
+    synopsis: str
+    summary: str
+    examples: tuple[str, ...]
+    """Shell commands that run ``anchor.pyz``, the common case first."""
+    page: str
+    """The manual page that covers the subcommand."""
+    details: str = ""
+    """Paragraphs. One that is a single line is wrapped."""
+    flags: Sequence[Option] = ()
+    """Its own flags, without those for connecting."""
+    connects: bool = False
+    has_exit_codes: bool = False
+    """Whether it has others than success, error and usage error."""
+
+
+def subcommand_help(program: str, parts: Help) -> str:
+    """Return the ``--help`` text of one subcommand or action."""
+    usage, *command = re.split(r"(?= \[?-- )", parts.synopsis)  # options precede "-- COMMAND"
+    if parts.flags or parts.connects:
+        usage += " [options]"
+    sections = [
+        _format_examples(program, parts.examples),
+        f"Usage: {program} {usage}{''.join(command)}\n  {parts.summary}",
+    ]
+    if parts.flags:
+        sections.append(f"Options\n{_format_options(parts.flags)}")
+    sections += [
+        each if "\n" in each else textwrap.fill(each, WIDTH, break_on_hyphens=False)
+        for each in parts.details.split("\n\n")
+        if each
+    ]
+    if any(flag.metavar == "POINT" for flag in parts.flags):
+        sections.append(_POINT_HELP)
+    if parts.has_exit_codes:
+        sections.append(_EXIT_CODES)
+    return "\n\n".join((*sections, _footer(program, parts)))
+
+
+def group_help(program: str, group: Sequence[Help]) -> str:
+    """Return the ``--help`` text of a word such as ``token``, which several subcommands share."""
+    examples = _format_examples(program, [each.examples[0] for each in group])
+    rows = _format_columns((each.synopsis, each.summary) for each in group)
+    footer = _footer(program, group[0])
+    return f"{examples}\n\nSubcommands (each has its own --help)\n{rows}\n\n{footer}"
+
+
+def _format_examples(program: str, examples: Sequence[str]) -> str:
+    heading = "Examples" if len(examples) > 1 else "Example"
+    commands = "\n".join(examples).replace("anchor.pyz", program)
+    return f"{heading}\n{textwrap.indent(commands, '  ')}"
+
+
+def _footer(program: str, parts: Help) -> str:
+    page = f"Manual: {program} help {parts.page}"
+    return f"{_CONNECTING}\n{page}" if parts.connects else page
+
+
 def program_name(argv0: str) -> str:
     """Return the command that a user would type to run this program, given ``sys.argv[0]``."""
     path = Path(argv0)
@@ -64,7 +127,7 @@ def program_name(argv0: str) -> str:
 
 def overview(program: str, names_by_task: Mapping[str, Iterable[str]]) -> str:
     """Return the top-level ``--help`` text, which lists the first word of each subcommand."""
-    tasks = format_columns(
+    tasks = _format_columns(
         (task, ", ".join(dict.fromkeys(name.split()[0] for name in names)))
         for task, names in names_by_task.items()
     )
@@ -72,8 +135,8 @@ def overview(program: str, names_by_task: Mapping[str, Iterable[str]]) -> str:
     references = [name for name in summaries if name.startswith("reference-")]
     rows = [(name, summary) for name, summary in summaries.items() if name not in references]
     topics = ", ".join(name.removeprefix("reference-") for name in references)
-    pages = format_columns([*rows, ("reference-TOPIC", topics)])
-    text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=EXIT_CODES, pages=pages)
+    pages = _format_columns([*rows, ("reference-TOPIC", topics)])
+    text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=_EXIT_CODES, pages=pages)
     return text.rstrip()
 
 
@@ -84,14 +147,14 @@ def usage_hint(program: str, *, first_time: bool) -> str:
     return f"Try: {program} --help"
 
 
-def format_options(options: Iterable[Option]) -> str:
+def _format_options(options: Iterable[Option]) -> str:
     """Format flags and their descriptions as two columns."""
-    return format_columns(
+    return _format_columns(
         (f"{each.short}, {each.flag} {each.metavar}".strip(", "), each.help) for each in options
     )
 
 
-def format_columns(rows: Iterable[tuple[str, str]]) -> str:
+def _format_columns(rows: Iterable[tuple[str, str]]) -> str:
     """Format two indented columns, and wrap the second."""
     return "\n".join(
         textwrap.fill(

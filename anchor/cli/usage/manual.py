@@ -22,6 +22,7 @@ MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this 
     "certificates": ("security", "Using your own CA"),
     "client": ("python", ""),
     "config": ("python", "Keeping configuration current"),
+    "connecting": ("reference-cli", "Connecting"),
     "console": ("monitoring", "Using the web console"),
     "containers": ("deploy", "Running in containers"),
     "control-plane": ("kubernetes", "Replacing the etcd of a control plane"),

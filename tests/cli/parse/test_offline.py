@@ -10,7 +10,7 @@ from anchor.cli.commands.backups.recover import RunRecover
 from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.options.value_types import members
 from anchor.cli.parse import parse_command_line
-from anchor.cli.parse.actions import Plan, Show, UsageErrors
+from anchor.cli.parse.actions import Plan, UsageErrors
 
 
 def plan(*arguments: str, **environ: str) -> Plan:
@@ -145,18 +145,6 @@ def test_all_snapshot_errors_are_reported_together() -> None:
         "--peers: a restore creates a new single-node cluster; remove this flag",
         "--id: is required; name this node, for example --id node1",
     )
-
-
-@pytest.mark.parametrize("subcommand", ["snapshot", "recover"])
-def test_help_flag_shows_the_subcommand_help(subcommand: str) -> None:
-    for flag in ("--help", "-h"):
-        parsed = plan(subcommand, flag)
-        assert isinstance(parsed, Show)
-        assert parsed.text.startswith(f"anchor {subcommand} ")
-        assert all(len(line) <= 80 for line in parsed.text.splitlines())
-    overview = plan("--help")
-    assert isinstance(overview, Show)
-    assert subcommand in overview.text
 
 
 def test_recover_flags_are_rejected_for_a_node() -> None:

@@ -17,7 +17,7 @@ from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK
-from anchor.cli.usage.help import format_options
+from anchor.cli.usage.help import Help
 from anchor.conventions.text import printable
 from anchor.security.names import (
     ADMIN_HASH_FILE,
@@ -42,7 +42,7 @@ HOST_OPTIONS = (
 SECURE_OPTIONS = (
     *HOST_OPTIONS,
     Option("user", "NAME,...", value_types.user_names, OWN,
-           "with add: issue a client certificate for this user", "list"),
+           "issue a client certificate for this user", "list"),
 )  # fmt: skip
 
 _ACTIONS = {
@@ -202,25 +202,50 @@ def _directory_operand(operands: Sequence[str], action: str, problems: list[str]
         return Path()
 
 
-def _help(program: str) -> str:
-    return f"""\
-{program} secure new DIR --node ID=HOST,... --node ...
-  create a CA and certificates, for a new cluster or to enable TLS on one
-{program} secure add DIR [--node ID=HOST,...] [--user NAME]
-  issue certificates for more nodes or users
-{program} secure renew DIR
-  reissue all certificates for another 825 days
-{program} secure admin DIR
-  replace a lost administrator token; DIR may also be a node's subdirectory
-
+_FILES_HELP = """\
 DIR gets one subdirectory per node. Copy it to the node's machine and start the
 node with --secure SUBDIRECTORY. Certificates are also valid for localhost. Only
 renew overwrites existing certificates; running nodes reload them automatically.
 Clients need ca.crt. admin.token is the administrator's token. ca.key signs new
-certificates: do not store it on any node.
+certificates: do not store it on any node."""
 
-Options
-{format_options(SECURE_OPTIONS)}"""
+_HELP = {
+    "new": Help(
+        "secure new DIR",
+        "create a CA and certificates, for a new cluster or to enable TLS on one",
+        examples=(
+            (
+                "anchor.pyz secure new ./secure \\\n"
+                "  --node node1=host1 --node node2=host2 --node node3=host3"
+            ),
+        ),
+        page="security",
+        details=_FILES_HELP,
+        flags=HOST_OPTIONS,
+    ),
+    "add": Help(
+        "secure add DIR",
+        "issue certificates for more nodes or users",
+        examples=("anchor.pyz secure add ./secure --node node4=host4",),
+        page="security",
+        details=_FILES_HELP,
+        flags=SECURE_OPTIONS,
+    ),
+    "renew": Help(
+        "secure renew DIR",
+        "reissue all certificates for another 825 days",
+        examples=("anchor.pyz secure renew ./secure",),
+        page="security",
+        details=_FILES_HELP,
+    ),
+    "admin": Help(
+        "secure admin DIR",
+        "replace a lost administrator token",
+        examples=("anchor.pyz secure admin ./secure",),
+        page="reference-security",
+        details="DIR may also be a node's subdirectory.",
+    ),
+}
 
 
-SUBCOMMANDS = {"secure": LocalSubcommand(_parse, _help, Syntax(SECURE_OPTIONS), actions=_ACTIONS)}
+SUBCOMMANDS = {"secure": LocalSubcommand(_parse, _HELP, Syntax(SECURE_OPTIONS), actions=_ACTIONS)}

@@ -256,25 +256,45 @@ SUBCOMMANDS = {
         "Prints the token, which cannot be retrieved later, and its ID on stderr. A new user is "
         "created with the given permissions. An existing user gets an additional token with its "
         "current permissions.",
+        examples=("anchor.pyz token new billing --read app/ > billing.token",), page="users",
         options=(*GRANT_OPTIONS, *_TOKEN_OPTIONS), switches=GRANT_SWITCHES,
     ),
-    "token list": _subcommand(tokens, (0, 0)),
+    "token list": _subcommand(
+        tokens, (0, 0),
+        "Shows the ID that 'token revoke' takes, but never the token itself.",
+        examples=("anchor.pyz token list",), page="users",
+    ),
     "token revoke": _subcommand(
         revoke_token, (1, 1),
         "ID is shown by 'token list'. The last administrator token cannot be revoked.",
+        examples=("anchor.pyz token revoke 3f9a1c0e5b7d",), page="users",
     ),
-    "user list": _subcommand(users, (0, 0)),
-    "user show": _subcommand(show, (1, 1)),
+    "user list": _subcommand(
+        users, (0, 0),
+        "'token new' and 'user grant' create users.",
+        examples=("anchor.pyz user list",), page="users",
+    ),
+    "user show": _subcommand(
+        show, (1, 1),
+        "'user revoke' takes a permission back.",
+        examples=("anchor.pyz user show billing",), page="users",
+    ),
     "user grant": _subcommand(
         change_permissions, (1, 1),
         "Creates the user if necessary, for example one that authenticates with a certificate.",
+        examples=("anchor.pyz user grant billing --write app/invoices/",), page="users",
         options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
     ),
     "user revoke": _subcommand(
         change_permissions, (1, 1),
         "Specify each permission as it was granted, or as 'user show' prints it. Watches that "
         "depend on it are canceled immediately.",
+        examples=("anchor.pyz user revoke billing --write app/invoices/",), page="users",
         options=GRANT_OPTIONS, switches=GRANT_SWITCHES,
     ),
-    "user remove": _subcommand(remove, (1, 1)),
+    "user remove": _subcommand(
+        remove, (1, 1),
+        "To revoke only one token, use 'token revoke'.",
+        examples=("anchor.pyz user remove billing",), page="users",
+    ),
 }  # fmt: skip

@@ -30,5 +30,6 @@ SUBCOMMANDS = {
         confirm, (0, 0),
         "A node warns when its --backup-to location no longer has the earlier backups, and pauses "
         "its backups if that looks like a missing mount. This ends both, on all running members.",
+        examples=("anchor.pyz backup confirm",), page="reference-backups",
     ),
 }  # fmt: skip

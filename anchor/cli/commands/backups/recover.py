@@ -25,6 +25,7 @@ from anchor.cli.options.options import (
     SETTINGS_FILE,
     YES_SWITCH,
     Option,
+    node_option,
     switch,
 )
 from anchor.cli.parse.actions import LocalPlan, Plan
@@ -32,7 +33,7 @@ from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, USAGE, table
-from anchor.cli.usage.help import EXIT_CODES, WIDTH, format_columns, format_options
+from anchor.cli.usage.help import WIDTH, Help
 from anchor.conventions.effects import Effect
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.conventions.text import printable
@@ -339,18 +340,15 @@ def _witness_credentials(sources: Sources) -> WitnessCredentials:
     return WitnessCredentials.from_settings(Settings("", 0, sources.get("dir"), **given))
 
 
-def _help(program: str) -> str:
-    directory = format_columns([("--dir PATH", "data directory of the stopped node")])
-    as_json = switch("json", "with --show: print JSON")
-    options = format_options(
-        (MEMBERS_OPTION, _DISCARD_OPTION, _SHOW_SWITCH, as_json, YES_SWITCH, _NO_FENCE_SWITCH)
-    )
-    return f"""\
-{program} recover --dir PATH --show [--json]
-  show the state of a stopped node
-{program} recover --dir PATH --members ID=HOST:PORT,... [--yes]
-  force a new membership on that node
-
+_HELP = Help(
+    "recover --dir PATH",
+    "show the state of a stopped node, or force a new membership on it",
+    examples=(
+        "anchor.pyz recover --dir data/node1 --show",
+        "anchor.pyz recover --dir data/node1 --members node1=127.0.0.1:7001",
+    ),
+    page="backups",
+    details="""\
 Use recover if a majority of the voters have lost their data. Writes that
 they acknowledged without this node are lost. Run --show on every surviving node
 and choose the one whose last log entry has the highest term, then the highest
@@ -368,21 +366,23 @@ the directory, and starts a new cluster with only this node.
 
 If the cluster has a witness, recover fences it, so that an omitted member
 cannot lead again. Pass the node's --witness flags and AWS_* variables.
-With sudo, those of an installed service are the default.
-
-Step-by-step instructions: {program} help backups
-
-Options
-{directory}
-{options}
-
-{EXIT_CODES}"""
+With sudo, those of an installed service are the default.""",
+    flags=(
+        node_option("dir")._replace(help_template="data directory of the stopped node"),
+        MEMBERS_OPTION,
+        _DISCARD_OPTION,
+        _SHOW_SWITCH,
+        switch("json", "with --show: print JSON"),
+        YES_SWITCH,
+        _NO_FENCE_SWITCH,
+    ),
+)
 
 
 SUBCOMMANDS = {
     "recover": LocalSubcommand(
         _parse,
-        _help,
+        _HELP,
         Syntax(
             (*_NODE_OPTIONS, MEMBERS_OPTION, _DISCARD_OPTION),
             (JSON_SWITCH, _SHOW_SWITCH, YES_SWITCH, _NO_FENCE_SWITCH),

@@ -24,6 +24,7 @@ from anchor.cli.options.options import (
     OWN,
     SUBCOMMAND_OPTIONS,
     Option,
+    node_option,
     switch,
 )
 from anchor.cli.parse.actions import LocalPlan, Plan, RunNode, RunSubcommand
@@ -35,7 +36,7 @@ from anchor.cli.remote.history import INFO_OPTIONS, ArchiveOptions, unquoted_tim
 from anchor.cli.terminal.errors import describe_file_error, endpoints_hint, fail, print_note
 from anchor.cli.terminal.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error
 from anchor.cli.terminal.streams import is_standard_output, looks_like_prefix
-from anchor.cli.usage.help import EXIT_CODES, POINT_HELP, format_options
+from anchor.cli.usage.help import Help
 from anchor.client import ClientError, NoLeader, Unreachable
 from anchor.conventions.text import printable
 from anchor.etcd.snapshot.bbolt import SnapshotError
@@ -285,47 +286,58 @@ def _is_archive(location: Path | str, *, is_expected: bool) -> bool:
         return is_expected
 
 
-def _help(program: str) -> str:
-    return f"""\
-{program} snapshot save FILE [--endpoints HOST:PORT,...]
-  save a backup of all data to FILE
-{program} snapshot info FILE [--json]
-  verify a backup or an etcd snapshot, and describe it
-{program} snapshot restore FILE --id NAME [node options]
-  create a new cluster from a backup or an etcd snapshot
-{program} snapshot info LOCATION [--json]
-  verify an archive, and show the periods that can be restored
-{program} snapshot restore LOCATION [--to POINT] --id NAME [node options]
-  create a new cluster from a point in an archive
+_SOURCES_HELP = """\
+An etcd snapshot keeps its revisions, leases, users and roles. info and restore
+accept a member's db file, which has no hash, only with --skip-hash-check.
 
+In place of FILE, name the directory or s3://BUCKET/PREFIX of --backup-to to use
+that archive. A single backup in S3 is s3://BUCKET/PREFIX/NAME.backup."""
+
+_HELP = {
+    "save": Help(
+        "snapshot save FILE",
+        "save a backup of all data to FILE",
+        examples=("anchor.pyz snapshot save all.backup",),
+        page="backups",
+        details="""\
 save works against any node while the cluster keeps serving. The backup is a
 consistent snapshot that includes every write acknowledged before the request.
 With --consistency stale it holds that node's current data instead, which needs
-no leader. The download is verified, and FILE appears only when it is complete.
-
+no leader. The download is verified, and FILE appears only when it is complete.""",
+        flags=[each for each in SUBCOMMAND_OPTIONS if each.name == "consistency"],
+        connects=True,
+        has_exit_codes=True,
+    ),
+    "info": Help(
+        "snapshot info FILE",
+        "verify a backup, an archive or an etcd snapshot, and show what can be restored",
+        examples=("anchor.pyz snapshot info all.backup", "anchor.pyz snapshot info /mnt/backups"),
+        page="backups",
+        details=_SOURCES_HELP,
+        flags=_ACTIONS["info"].flags,
+    ),
+    "restore": Help(
+        "snapshot restore FILE",
+        "create a new cluster from a backup, an archive or an etcd snapshot",
+        examples=(
+            "anchor.pyz snapshot restore all.backup --id node1",
+            "anchor.pyz snapshot restore /mnt/backups --to 10m --id node1",
+        ),
+        page="backups",
+        details=f"""\
 restore creates the data directory of a single-node cluster with a new cluster
 ID. Pass the options that you will start the node with: --id, --port,
 --http-port, --host, --advertise and --dir, which must be empty. Then start the
 node with its usual flags, and any other members with empty data directories.
 For an installed service, use sudo and --config /etc/anchor/anchor.toml.
 
-An etcd snapshot keeps its revisions, leases, users and roles. info and restore
-accept a member's db file, which has no hash, only with --skip-hash-check.
-
-LOCATION is the directory or s3://BUCKET/PREFIX of --backup-to ('help backups').
-A single backup in S3 is s3://BUCKET/PREFIX/NAME.backup.
-{POINT_HELP}
-
-Options for save
-{format_options(SUBCOMMAND_OPTIONS)}
-
-Options for info and restore
-{format_options(RESTORE_OPTIONS)}
-
-{EXIT_CODES}"""
+{_SOURCES_HELP}""",
+        flags=(node_option("id"), node_option("dir"), *RESTORE_OPTIONS, SKIP_HASH_SWITCH),
+    ),
+}
 
 
 _SYNTAX = Syntax(
     (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *RESTORE_OPTIONS), (JSON_SWITCH, SKIP_HASH_SWITCH)
 )
-SUBCOMMANDS = {"snapshot": LocalSubcommand(_parse, _help, _SYNTAX, actions=_ACTIONS)}
+SUBCOMMANDS = {"snapshot": LocalSubcommand(_parse, _HELP, _SYNTAX, actions=_ACTIONS)}

@@ -95,6 +95,7 @@ SUBCOMMANDS = {
         "POINT itself, and waits up to --timeout until no member's files have a value that was "
         "deleted or overwritten by then. It names each member that has not erased them, and exits "
         "with 1. Backups keep the values.",
+        examples=("anchor.pyz compact --to 30d",), page="history",
         options=(point_option("to", "where the history will start (default: now)"),),
         switches=(switch("erase", "also remove the old values from all disks"), YES_SWITCH),
         check=history_errors, timeout_ms=600_000, what_to_check="with 'log'",

@@ -112,6 +112,7 @@ SUBCOMMANDS = {
         "Prints one line per change, oldest first: revision, local time, author, operation, key "
         "and message. With --json, each line is an object with revision, time, author, type and "
         "key.",
+        examples=("anchor.pyz log app/ --since 1h",), page="history",
         options=(*LOG_OPTIONS, *ARCHIVE_OPTIONS),
         switches=(
             EXACT_SWITCH,
@@ -126,6 +127,7 @@ SUBCOMMANDS = {
         "Prints each key that was added, changed or removed, with a line diff of its value. With "
         "--json, each line is an object with type, key, old and new. The exit code is 0 "
         "whether or not keys differ.",
+        examples=("anchor.pyz diff app/ --from 1h",), page="history",
         options=DIFF_OPTIONS, switches=(EXACT_SWITCH,), check=_check, is_read=True, has_prefix=True,
         is_short=True,
     ),

@@ -264,6 +264,7 @@ SUBCOMMANDS = {
         "or lease, which include locks, and the records of schedules and rollouts are skipped. Up "
         "to 128 keys and 3 MiB are written atomically; after an interruption of a larger undo, run "
         "it again (see 'help reference-keys').",
+        examples=("anchor.pyz undo 4711",), page="history",
         options=UNDO_OPTIONS, switches=(COORDINATION_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
         check=_check_undo, what_to_check="with --dry-run",
     ),
@@ -274,6 +275,7 @@ SUBCOMMANDS = {
         "nothing and exits with 4. Keys with a TTL or lease, which include locks, and the records "
         "of schedules and rollouts are skipped. Up to 128 keys and 3 MiB are written atomically; "
         "after an interruption of a larger revert, run it again (see 'help reference-keys').",
+        examples=("anchor.pyz revert app/ --to 10m",), page="history",
         options=REVERT_OPTIONS,
         switches=(ALL_SWITCH, COORDINATION_SWITCH, DRY_RUN_SWITCH, YES_SWITCH),
         check=_check_revert, has_prefix=True, what_to_check="with --dry-run",

@@ -154,12 +154,14 @@ SUBCOMMANDS = {
     "members": Subcommand(
         members, (0, 0),
         "If there is no leader, prints one node's last known list and exits with 5.",
+        examples=("anchor.pyz members",), page="reference-monitoring",
     ),
     "member add": Subcommand(
         add, (2, 2),
         "The node must already run with --id ID at the peer address ADDR (HOST:PORT), and have no "
         "data of another cluster. Returns once it has caught up and is a voter. With --learner it "
         "replicates all data but does not vote. Safe to retry.",
+        examples=("anchor.pyz member add node4 host4:7001",), page="membership",
         switches=(switch("learner", "add it as a non-voting member"),),
         check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
     ),
@@ -167,19 +169,26 @@ SUBCOMMANDS = {
         remove, (1, 1),
         "Fails if too few of the remaining voters are reachable. Removing a node that is no "
         "longer a member is not an error.",
+        examples=("anchor.pyz member remove node4",), page="membership",
         check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
     ),
     "member promote": Subcommand(
         promote, (1, 1),
         "Returns once the learner has caught up and is a voter. Exits with 3 if there is no such "
         "member.",
+        examples=("anchor.pyz member promote node4",), page="reference-operations",
         check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
     ),
-    "leader": Subcommand(leader, (0, 0)),
+    "leader": Subcommand(
+        leader, (0, 0),
+        "'leader transfer' changes the leader.",
+        examples=("anchor.pyz leader",), page="membership",
+    ),
     "leader transfer": Subcommand(
         transfer, (0, 1),
         "Without ID, picks the voter with the most up-to-date log. Returns once that node is the "
         "leader.",
+        examples=("anchor.pyz leader transfer node2",), page="membership",
         check=_check_member,
     ),
 }  # fmt: skip

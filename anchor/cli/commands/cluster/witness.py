@@ -100,13 +100,15 @@ SUBCOMMANDS = {
     "witness status": Subcommand(
         status, (0, 0),
         "Needs no leader. Exits with 1 if a member is down, the witness fails or is too slow, or "
-        "the cluster is degraded, and with 3 if there is no witness (see 'help witness').",
+        "the cluster is degraded, and with 3 if there is no witness.",
+        examples=("anchor.pyz witness status",), page="witness",
     ),
     "witness set": Subcommand(
         set_location, (1, 1),
         "LOCATION is the absolute path of a directory that all nodes share, s3://BUCKET/KEY, or "
         "https://HOST:PORT/KEY in another cluster. Every voter must be up, and tests the storage "
         "with its own credentials. Safe to retry.",
+        examples=("anchor.pyz witness set /mnt/shared/witness",), page="witness",
         switches=(FORCE_SWITCH,), check=_check_location,
         timeout_ms=MEMBERSHIP_TIMEOUT_MS, what_to_check="the witness",
     ),
@@ -114,12 +116,14 @@ SUBCOMMANDS = {
         reset, (0, 0),
         "Use it when the record is missing, damaged, rolled back or another cluster's. Every voter "
         "must be up. Safe to retry.",
+        examples=("anchor.pyz witness reset",), page="reference-operations",
         switches=(FORCE_SWITCH,), timeout_ms=MEMBERSHIP_TIMEOUT_MS, what_to_check="the witness",
     ),
     "witness remove": Subcommand(
         remove, (0, 0),
         "Fails unless a majority of the voters is up. Deletes the record, and cancels a pending "
         "witness. Afterwards the nodes ignore --witness. Safe to retry.",
+        examples=("anchor.pyz witness remove",), page="reference-operations",
         timeout_ms=MEMBERSHIP_TIMEOUT_MS, what_to_check="the witness",
     ),
 }  # fmt: skip

@@ -246,6 +246,11 @@ SUBCOMMANDS = {
         "if the cluster is unreachable, a key is invalid or all keys are gone. With --rollout, a "
         "command that exits within --min-uptime, or fails --check, is started again with its "
         "previous variables.",
+        examples=(
+            "anchor.pyz exec app/ -- printenv DB_HOST",
+            "anchor.pyz exec app/ --restart -- ./server",
+        ),
+        page="delivery",
         options=_OPTIONS, switches=_SWITCHES, check=_check, has_prefix=True, uses_sessions=True,
         is_read=True, is_short=True,
     ),

@@ -228,6 +228,11 @@ SUBCOMMANDS = {
         "too). After a failure, it names the change and the command that takes it back. Without "
         "NAME, it lists the rollouts below rollouts/. Needs read access to NAME/ and to the hosts' "
         "prefixes.",
+        examples=(
+            "anchor.pyz rollout rollouts/app",
+            "anchor.pyz rollout rollouts/app --wait 10m --min-hosts 2",
+        ),
+        page="delivery",
         options=(
             Option("wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000),
                    OWN, "exit with 0 once all hosts have the current keys, and with 1 on a failure "

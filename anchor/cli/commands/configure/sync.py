@@ -246,6 +246,11 @@ SUBCOMMANDS = {
         "that record in a hidden file beside PATH. "
         "With --once, the exit code is 3 if there are no keys, and "
         "1 if the template, --validate, the check, the write or COMMAND fails.",
+        examples=(
+            "anchor.pyz sync app/ --to app.yaml --once",
+            "anchor.pyz sync app/ --to app.yaml -- ./reload.sh",
+        ),
+        page="delivery",
         options=(
             Option("to", "PATH", _path, OWN,
                    "the file or directory to write; its name gives the default format; with "

@@ -120,7 +120,8 @@ SUBCOMMANDS = {
         "@daily, or an interval such as '@every 90s'. ANCHOR_TICK_TIME gives the command its "
         "scheduled time. A failed run is reported and not repeated. Of the times that were "
         "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
-        "is stopped (see 'help locks').",
+        "is stopped.",
+        examples=("anchor.pyz cron cleanup '*/5 * * * *' -- ./cleanup.sh",), page="locks",
         options=CRON_OPTIONS, check=check_name, uses_sessions=True,
         extra_operands_hint="Quote the schedule, as in '*/5 * * * *', so that the shell leaves it "
         "alone.",

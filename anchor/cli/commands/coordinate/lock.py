@@ -166,6 +166,7 @@ SUBCOMMANDS = {
         "before another client can acquire it. Exits with the command's exit code, or with 6 if "
         "--wait expires. With --limit N, the lock is a semaphore: up to N commands run at once, "
         "and their tokens only give their order of arrival.",
+        examples=("anchor.pyz lock nightly --wait 1m -- ./backup.sh",), page="locks",
         options=(LIMIT_OPTION, *HOLDER_OPTIONS), check=check_name, uses_sessions=True,
     ),
     "elect": Subcommand(
@@ -173,6 +174,7 @@ SUBCOMMANDS = {
         "One of the candidates that campaign for NAME is elected and runs its command. If it loses "
         "leadership, the command is terminated as with lock, and restarted when it is elected "
         "again. Exits when the command exits on its own.",
+        examples=("anchor.pyz elect scheduler -- ./scheduler",), page="locks",
         options=HOLDER_OPTIONS, check=check_name, uses_sessions=True,
     ),
 }  # fmt: skip

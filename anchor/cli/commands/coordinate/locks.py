@@ -63,6 +63,7 @@ SUBCOMMANDS = {
         "its fencing token, the number of waiters, the time until it expires unless it is renewed, "
         "and its value. --json adds each waiter, and the keys; deleting a holder's key breaks its "
         "lock.",
+        examples=("anchor.pyz locks",), page="locks",
         is_read=True, has_prefix=True,
     ),
 }  # fmt: skip

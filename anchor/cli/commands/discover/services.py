@@ -190,6 +190,11 @@ SUBCOMMANDS = {
         "instances. A lost instance has crashed or cannot reach the cluster, and is forgotten "
         "after 18 to 24 hours. Maintenance lasts until --resume, also across restarts. "
         "A malformed value is skipped with a warning.",
+        examples=(
+            "anchor.pyz services",
+            "anchor.pyz services web localhost:8080 --maintenance 'new disk'",
+        ),
+        page="discovery",
         options=(
             Option("prefix", "PREFIX", str, OWN,
                    f"the root of the services' keys (default: {instances.PREFIX})"),

@@ -30,6 +30,7 @@ from anchor.cli.parse.subcommands import (
     syntax_of,
 )
 from anchor.cli.usage import manual
+from anchor.cli.usage.help import Help
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -274,15 +275,17 @@ def _parse(line: CommandLine) -> Plan:
     return line.usage_errors() if line.problems else Show(script(shell, line.program))
 
 
-def _help(program: str) -> str:
-    return f"""\
-{program} completion bash|zsh|fish
-  print a script that completes subcommands, flags and their values
+_HELP = Help(
+    "completion bash|zsh|fish",
+    "print a script that completes subcommands, flags and their values",
+    examples=(
+        'eval "$(anchor.pyz completion bash)"  # ~/.bashrc',
+        'eval "$(anchor.pyz completion zsh)"   # ~/.zshrc, after compinit',
+        "anchor.pyz completion fish | source   # ~/.config/fish/config.fish",
+    ),
+    page="keys",
+    details="Add the line for your shell to its start-up file.",
+)
 
-Add the line for your shell to its start-up file:
-  ~/.bashrc                    eval "$({program} completion bash)"
-  ~/.zshrc, after compinit     eval "$({program} completion zsh)"
-  ~/.config/fish/config.fish   {program} completion fish | source"""
 
-
-SUBCOMMANDS = {"completion": LocalSubcommand(_parse, _help, Syntax(choices=SHELLS))}
+SUBCOMMANDS = {"completion": LocalSubcommand(_parse, _HELP, Syntax(choices=SHELLS))}

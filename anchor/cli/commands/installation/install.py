@@ -26,7 +26,7 @@ from anchor.cli.commands.installation import directories
 from anchor.cli.commands.installation.file_changes import FileChanges
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import OptionValue, read_environment, read_flags, unknown_variables
-from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, Option
+from anchor.cli.options.options import NODE_OPTIONS, SETTINGS_FILE, Option, node_option
 from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import Sources, merge_sources
@@ -45,6 +45,7 @@ from anchor.cli.serve.systemd import (
 )
 from anchor.cli.serve.unit_file import mounts_target, quoted_program, unit
 from anchor.cli.terminal.errors import StartError
+from anchor.cli.usage.help import Help
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.security.witness_location import WitnessCredentials
 from anchor.settings import LOCK_FILE, S3_SCHEME, Settings
@@ -377,12 +378,18 @@ def _absolute_paths(sources: Sources) -> dict[str, Setting]:
     }
 
 
-def _help(program: str) -> str:
-    return f"""\
-sudo {program} install --id NAME [node options]
-  install a node as a systemd service, and start it now and at boot
-
-Pass the options that you would start the node with. install does the following:
+_HELP = Help(
+    "install --id NAME",
+    "install a node as a systemd service, and start it now and at boot",
+    examples=(
+        (
+            "sudo anchor.pyz install --id node1 --host 0.0.0.0 --advertise host1 \\\n"
+            "  --bootstrap-expect 3 --peers host1:7001,host2:7001,host3:7001"
+        ),
+    ),
+    page="deploy",
+    details="""\
+Pass any options that you would start the node with ('help flags'). install:
 - copies this file to /usr/local/bin
 - writes the options to /etc/anchor/anchor.toml
 - copies the certificates in --secure to /etc/anchor/secure
@@ -391,13 +398,13 @@ Data is stored in /var/lib/anchor/data unless you pass --dir.
 
 Run install again to change options, to upgrade to another version of this file,
 or to replace the certificates. Options that you omit keep their values. If a
-running node does not start again, install puts the previous files back.
-
-Details: {program} help deploy"""
+running node does not start again, install puts the previous files back.""",
+    flags=[*map(node_option, ("id", "host", "advertise", "peers", "bootstrap-expect", "secure"))],
+)
 
 
 SUBCOMMANDS = {
     "install": LocalSubcommand(
-        parse, _help, Syntax(_OPTIONS), inapplicable("install") | _UNSUPPORTED_FLAGS
+        parse, _HELP, Syntax(_OPTIONS), inapplicable("install") | _UNSUPPORTED_FLAGS
     )
 }

@@ -24,6 +24,7 @@ from anchor.cli.serve.systemd import (
     UNIT,
     tree_without_links,
 )
+from anchor.cli.usage.help import Help
 from anchor.settings import S3_SCHEME
 
 
@@ -114,10 +115,12 @@ def _parse(line: CommandLine) -> Plan:
     return line.usage_errors() if line.problems else RunUninstall()
 
 
-def _help(program: str) -> str:
-    return f"""\
-sudo {program} uninstall
-  stop the service and remove what install created, except for the data"""
+_HELP = Help(
+    "uninstall",
+    "stop the service and remove what install created, except for the data",
+    examples=("sudo anchor.pyz uninstall",),
+    page="reference-operations",
+)
 
 
-SUBCOMMANDS = {"uninstall": LocalSubcommand(_parse, _help, misplaced=inapplicable("uninstall"))}
+SUBCOMMANDS = {"uninstall": LocalSubcommand(_parse, _HELP, misplaced=inapplicable("uninstall"))}

@@ -310,7 +310,8 @@ SUBCOMMANDS = {
         "Writes and then reads keys below a new, random prefix, and prints the throughput, "
         "percentiles and a latency histogram of each. The keys are deleted afterwards, also if "
         "bench is killed. The writes stay in the history, so their number is limited. Exits with 1 "
-        "if a request failed (see 'help reference-monitoring').",
+        "if a request failed.",
+        examples=("anchor.pyz bench --duration 5s",), page="reference-monitoring",
         options=OPTIONS, switches=(DRY_RUN_SWITCH,), is_read=True,
     ),
 }  # fmt: skip

@@ -10,7 +10,6 @@ import contextlib
 import os
 import re
 import subprocess
-import textwrap
 import threading
 import time
 from dataclasses import replace
@@ -29,7 +28,7 @@ from anchor.cli.serve.children import Child
 from anchor.cli.serve.local_cluster import self_command
 from anchor.cli.terminal.errors import StartError
 from anchor.cli.terminal.output import OK
-from anchor.cli.usage.help import WIDTH, format_options
+from anchor.cli.usage.help import Help
 from anchor.client import Client, ClientError
 from anchor.conventions.text import printable
 
@@ -203,15 +202,21 @@ def _parse(line: CommandLine) -> Plan:
     )
 
 
-def _help(program: str) -> str:
-    heading = f"{program} dashboard [options]: {LOCAL_SUBCOMMANDS['dashboard'].summary}"
-    return f"{heading}\n\n{textwrap.fill(_DETAILS, WIDTH)}\n\nOptions\n{format_options(_OPTIONS)}"
+_HELP = Help(
+    "dashboard",
+    LOCAL_SUBCOMMANDS["dashboard"].summary,
+    examples=("anchor.pyz dashboard",),
+    page="monitoring",
+    details=_DETAILS,
+    flags=DASHBOARD_OPTIONS,
+    connects=True,
+)
 
 
 SUBCOMMANDS = {
     "dashboard": LocalSubcommand(
         _parse,
-        _help,
+        _HELP,
         Syntax((*CLIENT_OPTIONS, NODE_CONFIG_OPTION, *DASHBOARD_OPTIONS)),
         node_flag_errors("dashboard"),
     )

@@ -153,7 +153,8 @@ SUBCOMMANDS = {
         "all members, and prints a command for each warning or failure. It changes nothing and "
         "needs no leader. Exits with 1 if a check fails or no node responds. The bundle is a "
         ".tar.gz file with the findings and each member's status, settings, metrics and events. "
-        "The default --timeout is 20s (see 'help monitoring').",
+        "The default --timeout is 20s.",
+        examples=("anchor.pyz doctor",), page="monitoring",
         options=OPTIONS,
         timeout_ms=20_000,  # it may wait twice for a slow member
     ),

@@ -59,7 +59,8 @@ SUBCOMMANDS = {
         run, (0, 1),
         "Prints the keys and bytes of each sub-prefix, largest first, then the largest keys, and "
         "what the history, the Raft log and snapshots take on the node. It counts only the keys "
-        "that you may read. The default --timeout is 60s (see 'help reference-monitoring').",
+        "that you may read. The default --timeout is 60s.",
+        examples=("anchor.pyz du app/",), page="reference-monitoring",
         options=OPTIONS, check=_check_separator, is_read=True, has_prefix=True,
         timeout_ms=60_000,  # it takes a few seconds per million keys
     ),

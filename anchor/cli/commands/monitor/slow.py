@@ -50,7 +50,8 @@ SUBCOMMANDS = {
         run, (0, 0),
         "Lists the last requests of all members that took longer than the nodes' "
         "--slow-threshold, with the time split into queueing, replication, disk, apply and "
-        "sending (see 'help reference-monitoring').",
+        "sending.",
+        examples=("anchor.pyz slow",), page="reference-monitoring",
         options=OPTIONS,
     ),
 }  # fmt: skip

@@ -218,11 +218,13 @@ SUBCOMMANDS = {
         status, (0, 0),
         "Prints one row per endpoint. Exits with 7 if an endpoint is unreachable, or with 5 if no "
         "endpoint knows a leader.",
+        examples=("anchor.pyz status",), page="reference-monitoring",
     ),
     "ready": Subcommand(
         ready, (0, 0),
         "Succeeds only if all endpoints are ready. With --wait, retries for up to TIME, which "
         "suits scripts that start nodes.",
+        examples=("anchor.pyz ready --wait 1m",), page="monitoring",
         options=(WAIT_OPTION,),
     ),
 }  # fmt: skip

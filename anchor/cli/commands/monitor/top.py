@@ -89,9 +89,10 @@ OPTIONS = (
 SUBCOMMANDS = {
     "top": Subcommand(
         run, (0, 1),
-        "Ranks them across all members, and lists the watchers that are behind. On a terminal it "
+        "Ranks across all members, and lists the watchers that are behind. On a terminal it "
         "shows the last 10 seconds and refreshes until you press q; otherwise it prints the last "
-        "minute. PREFIX narrows the keys, prefixes and watchers (see 'help reference-monitoring').",
+        "minute. PREFIX narrows the keys, prefixes and watchers.",
+        examples=("anchor.pyz top",), page="reference-monitoring",
         options=OPTIONS,
     ),
 }  # fmt: skip

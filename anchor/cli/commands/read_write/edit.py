@@ -210,6 +210,7 @@ SUBCOMMANDS = {
         "saved is kept in a file, which the error names. Unless the value ended with a newline, "
         "one final newline is removed, because most editors add it. If the edit breaks JSON, "
         "YAML, TOML, a number or a boolean, edit asks first, or warns if there is no terminal.",
+        examples=("anchor.pyz edit app/db/host",), page="keys",
         options=(MESSAGE_OPTION,), check=check_key, what_to_check="the key",
     ),
 }  # fmt: skip

@@ -325,6 +325,7 @@ SUBCOMMANDS = {
         "--prefix prints all keys with the prefix and their values, at one revision and one per "
         "line: as text on a terminal, otherwise as JSON in the format of export. --json adds the "
         "revisions, the version and the expiry.",
+        examples=("anchor.pyz get app/db/host", "anchor.pyz get --prefix app/"), page="keys",
         options=(AT_OPTION, REVISION_OPTION), switches=(PREFIX_SWITCH,),
         check=check_read, is_read=True, is_short=True,
     ),
@@ -332,6 +333,8 @@ SUBCOMMANDS = {
         put, (1, 2),
         "Without VALUE, or with '-', the value is read from standard input. If a condition does "
         "not hold, nothing is written and the exit code is 4.",
+        examples=("anchor.pyz put app/db/host db1", "anchor.pyz put app/logo < logo.png"),
+        page="keys",
         options=(TTL_OPTION, IF_REVISION_OPTION, MESSAGE_OPTION),
         switches=(switch("if-absent", "write only if the key does not exist"),),
         check=_check_put, what_to_check="the key", is_short=True,
@@ -341,6 +344,8 @@ SUBCOMMANDS = {
         "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
         "the number of deleted keys and the revision, which undo accepts. The prefix app also "
         "matches apple/x, so preview the keys with --dry-run.",
+        examples=("anchor.pyz del app/db/host", "anchor.pyz del --prefix app/ --dry-run"),
+        page="keys",
         options=(MESSAGE_OPTION,), switches=(PREFIX_SWITCH, DRY_RUN_SWITCH),
         check=_check_delete, what_to_check="the key", is_short=True,
     ),
@@ -349,6 +354,7 @@ SUBCOMMANDS = {
         "Prints the keys that you may read, one per line, in byte order. Keys written during the "
         "listing may be missing. --json prints one object per line, with the key and its "
         "revisions but not its value.",
+        examples=("anchor.pyz ls app/",), page="keys",
         options=(AT_OPTION, REVISION_OPTION), check=history_errors, is_read=True, has_prefix=True,
         is_short=True,
     ),

@@ -42,6 +42,8 @@ SUBCOMMANDS = {
         'Reads {"if": [...], "then": [...], "else": [...]} from FILE or standard input, for '
         'example {"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. '
         "Prints the result as JSON. Exits with 4 if the conditions were not met.",
+        examples=("""echo '{"then": [{"put": "a", "value": "1"}]}' | anchor.pyz txn""",),
+        page="keys",
         options=(MESSAGE_OPTION,), what_to_check="the keys",
     ),
 }  # fmt: skip

@@ -221,6 +221,11 @@ SUBCOMMANDS = {
         "ANCHOR_WATCH_CHANGED lists the changed keys, one per "
         "line, and is empty if any key may have changed. ANCHOR_WATCH_REVISION is the revision of "
         "those changes. watch reconnects after failures and runs until it is stopped.",
+        examples=(
+            "anchor.pyz watch app/ --prefix",
+            "anchor.pyz watch app/ --prefix -- ./reload.sh",
+        ),
+        page="keys",
         options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=check_read,
     ),
 }  # fmt: skip

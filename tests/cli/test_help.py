@@ -1,0 +1,70 @@
+"""The ``--help`` of every subcommand, action and group, as it is printed."""
+
+import re
+import shlex
+
+import pytest
+
+from anchor.cli.commands.installation.completion import all_commands
+from anchor.cli.options.options import NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
+from anchor.cli.parse.actions import UsageErrors
+from anchor.cli.parse.aliases import COMMAND_ALIASES
+from anchor.cli.parse.parser import parse_command_line
+from anchor.cli.usage import manual
+
+PROGRAM = "./anchor.pyz"
+COMMANDS = {name: each for name, each in all_commands().items() if name not in {"", "help"}}
+NAMES = sorted({*COMMANDS, *(name.split()[0] for name in COMMANDS)})
+CONNECTION = {
+    each for each in (*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION) if each.name != "consistency"
+}
+
+
+def plan(line):
+    return parse_command_line(shlex.split(line), {}, PROGRAM)
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_help_starts_with_examples_that_parse(name):
+    start = plan(f"{name} --help").text.partition("\n\n")[0]
+    heading, *examples = start.replace("\\\n", "").splitlines()
+    assert heading in {"Example", "Examples"}
+    assert examples
+    for example in examples:
+        line = re.search(rf"{PROGRAM} ({name}\b[^<>|)#]*)", example)[1]
+        parsed = plan(line)
+        assert not isinstance(parsed, UsageErrors), parsed
+        assert not getattr(parsed, "warnings", ())
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_help_ends_with_a_page_that_covers_the_subcommand(name):
+    page = plan(f"{name} --help").text.rpartition(f"\nManual: {PROGRAM} help ")[2]
+    assert page in manual.pages().keys() - {"reference-cli", "releases"}  # these only list it
+    text = " ".join((manual.DIRECTORY / f"{page}.md").read_text().split())
+    is_covered = bool(re.search(rf"(anchor\.pyz |`){name}[ `]", text))
+    assert is_covered, f"{page}.md does not show {name}"
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_help_lists_its_own_flags_and_has_one_line_on_connecting(name):
+    text, flags = plan(f"{name} --help").text, {*COMMANDS[name].flags}
+    listed = {*re.findall(r"^  (?:-\w, )?(--[a-z-]+)", text, re.MULTILINE), "--help"}
+    assert listed >= {each.flag for each in flags - CONNECTION - {*NODE_OPTIONS}}
+    assert not listed & {each.flag for each in CONNECTION}
+    if flags & CONNECTION:
+        assert re.match(r"Connecting: --endpoints .*'help connecting'", text.splitlines()[-2])
+
+
+def test_help_connecting_has_the_connection_flags():
+    listed = re.findall(r"^- `(--[a-z-]+)", plan("help connecting").text, re.MULTILINE)
+    assert {*listed} == {"--consistency", *(each.flag for each in CONNECTION)}
+
+
+@pytest.mark.parametrize("name", [*NAMES, *COMMAND_ALIASES])
+def test_every_spelling_prints_the_same_help_within_80_columns(name):
+    expected = plan(f"{COMMAND_ALIASES.get(name, name)} --help")
+    assert max(map(len, expected.text.splitlines())) <= 80
+    assert plan(f"{name} -h") == expected
+    if name not in {*manual.pages(), *manual.MOVED_PAGES}:
+        assert plan(f"help {name}") == expected
