@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor import settings
 from anchor.cli.options import value_types
-from anchor.cli.options.value_types import missing_unit_warning
+from anchor.cli.options.value_types import long_duration_warning, missing_unit_warning
 from anchor.conventions.addresses import parse_host, parse_port
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.messages import check_message
@@ -24,8 +24,9 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+_HOUR_MS = 3_600_000
 _UNITS = {
-    "TIME": {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1},
+    "TIME": {"h": _HOUR_MS, "m": 60_000, "s": 1000, "ms": 1},
     "SIZE": {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1},
 }
 
@@ -215,7 +216,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number", setting="workers"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "how long old revisions stay available to reads and watches; at least 10000 changes "
-           "are kept (default 90d)", "number", missing_unit_warning(range(100_000), "ms", "s"),
+           "are kept (default 90d)", "number", long_duration_warning(24 * _HOUR_MS),
            setting="history_ms"),
     Option("history-bytes", "SIZE", value_types.byte_count(1 << 20, 1 << 40), _TIMING,
            "maximum size of that MVCC history (default {default})", "number",
@@ -229,7 +230,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number", missing_unit_warning(range(1, 10), "ms", "s"), setting="slow_threshold_ms"),
     Option("remove-dead-after", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "remove members that have been unreachable this long, such as 24h (default: never)",
-           "number", missing_unit_warning(range(100_000), "ms", "h"),
+           "number", long_duration_warning(_HOUR_MS),
            setting="remove_dead_after_ms"),
     Option("stay-at-protocol", "N", value_types.integer(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
            _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number",
@@ -245,10 +246,10 @@ NODE_OPTIONS: tuple[Option, ...] = (
            setting="backup_recipients"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
            "interval between backups (default {default})", "number",
-           missing_unit_warning(range(100_000), "ms", "h"), setting="backup_every_ms"),
+           long_duration_warning(_HOUR_MS), setting="backup_every_ms"),
     Option("backup-verify-every", "TIME", value_types.milliseconds(0, 31_622_400_000), _BACKUPS,
            "interval between test restores of the archive (default {default}; 0 turns them off)",
-           "number", missing_unit_warning(range(1, 100_000), "ms", "h"),
+           "number", long_duration_warning(_HOUR_MS),
            setting="backup_verify_every_ms"),
     Option("backup-keep", "N", value_types.integer(1, 100_000), _BACKUPS,
            "number of backups to keep (default {default})", "number", setting="backup_keep"),

@@ -23,7 +23,7 @@ from anchor.conventions.addresses import (
 from anchor.conventions.defaults import S3_SCHEME
 from anchor.conventions.durations import parse_milliseconds
 from anchor.conventions.text import printable
-from anchor.conventions.units import format_exact_duration
+from anchor.conventions.units import format_duration, format_exact_duration
 from anchor.security.names import NAME_RULE, canonical_host, is_valid_name
 
 if TYPE_CHECKING:
@@ -45,14 +45,34 @@ def missing_unit_warning(numbers: range, unit: str, likely_unit: str) -> Callabl
     """
 
     def warning_for(text: str) -> str:
-        match = re.fullmatch(r"([0-9]{1,9})(\.0*)?", text)
+        match = re.fullmatch(r"([0-9]{1,15})(\.0*)?", text)
         if not match or int(match[1]) not in numbers:
             return ""
         number = match[1]
         actual, likely = number + unit, number + likely_unit
-        return f"has no unit and is read as {actual}; write {likely} if you meant that, or {actual}"
+        return (
+            f"has no unit and is read as {_with_meaning(actual)}; "
+            f"write {_with_meaning(likely)} if you meant that, or {actual}"
+        )
 
     return warning_for
+
+
+def _with_meaning(value: str) -> str:
+    """Explain a duration whose number is too large to read: ``604800ms (10 min)``."""
+    if re.match("[0-9]{4}", value) and (ms := parse_milliseconds(value)):
+        return f"{value} ({format_duration(float(ms) / 1000).replace('.0 ', ' ')})"
+    return value
+
+
+def long_duration_warning(plausible_ms: int) -> Callable[[str], str]:
+    """Return the ``missing_unit_warning`` of a duration that is usually hours or days.
+
+    A number below ``plausible_ms`` was probably meant as seconds, or as hours if it is small.
+    """
+    hours = missing_unit_warning(range(1, 1000), "ms", "h")
+    seconds = missing_unit_warning(range(1000, plausible_ms), "ms", "s")
+    return lambda text: hours(text) or seconds(text)
 
 
 def quoted_path_warning(text: str) -> str:

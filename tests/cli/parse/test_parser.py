@@ -234,6 +234,7 @@ MISSING_UNITS = {
     "request-timeout": ("30", "30ms", "30s"),
     "election-timeout": ("60", "60ms", "60s"),
     "heartbeat": ("10", "10ms", "10s"),
+    "watch-progress-interval": ("600", "600ms", "600s"),
     "max-value-bytes": ("1", "1B", "1MiB"),
     "quota-bytes": ("20", "20B", "20GiB"),
 }
@@ -265,6 +266,31 @@ def test_implausible_number_without_a_unit_is_accepted_with_a_warning(
         child = parse_command_line(node_arguments(parsed.settings, []), {}, "anchor")
         assert isinstance(child, RunNode)
         assert child.warnings == ()
+
+
+@pytest.mark.parametrize("start", ["--id a", "--cluster 3", "install --id a"])
+@pytest.mark.parametrize(
+    "name", ["history", "remove-dead-after", "backup-every", "backup-verify-every"]
+)
+def test_a_long_duration_in_bare_seconds_warns_once(start, name):
+    line = f"{start} --backup-to /b --{name}"
+    (warning,) = plan(f"{line} 604800").warnings
+    assert warning == (
+        f"--{name} 604800: has no unit and is read as 604800ms (10 min); "
+        "write 604800s (7 days) if you meant that, or 604800ms"
+    )
+    for intended in ("604800s", "604800ms", "604800000"):
+        parsed = plan(f"{line} {intended}")
+        assert not isinstance(parsed, UsageErrors)
+        assert parsed.warnings == ()
+
+
+@pytest.mark.parametrize(
+    "option", [each for each in NODE_OPTIONS if each.metavar == "TIME"], ids=lambda each: each.name
+)
+def test_every_duration_of_a_node_warns_of_a_small_number_but_not_of_its_default(option):
+    assert option.warning_for("5")
+    assert not option.warning_for(str(option.default))
 
 
 @pytest.mark.parametrize(

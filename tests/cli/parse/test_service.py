@@ -31,6 +31,11 @@ def test_audited_prefixes_are_stored_as_a_list(tmp_path: Path) -> None:
     assert parsed.changes["audit-reads"] == ["a/", "b/"]
 
 
+def test_a_number_that_caused_a_warning_is_stored_with_its_unit(tmp_path: Path) -> None:
+    changes = install("--id a --history 604800 --heartbeat 200", tmp_path / "none").changes
+    assert (changes["history"], changes["heartbeat"]) == ("604800ms", 200)
+
+
 def test_options_are_stored_as_typed_and_paths_become_absolute(tmp_path: Path) -> None:
     arguments = (
         "--id a --replace --peers b:1,c:1 --election-timeout 2s --port 9001 --learner --backup-to b"

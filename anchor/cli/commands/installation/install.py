@@ -366,6 +366,8 @@ def _toml_value(option: Option, text: str, value: object) -> Setting:
         return bool(value)
     if option.accepts == "list":
         return [part.strip() for part in text.split(",") if part.strip()]
+    if option.accepts == "number" and option.warning_for(text):
+        return option.format(value)  # with its unit, or the node would warn at every start
     return int(text) if option.accepts == "number" and text.isdecimal() else text
 
 
