@@ -158,7 +158,8 @@ def flags_in_help() -> set[str]:
         for subcommand in ([], *([each] for each in SUBCOMMANDS))
     ]
     plans.append(plan_for(["help", "flags"], {}))
-    return {flag for plan in plans for flag in re.findall(r"--[a-z][a-z-]+", str(plan))}
+    found = {flag for plan in plans for flag in re.findall(r"--[a-z][a-z-]+", str(plan))}
+    return {flag for flag in found if not flag.endswith("-")}  # 0.7.0 wraps lines inside flags
 
 
 def main() -> None:
