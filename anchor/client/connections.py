@@ -309,10 +309,18 @@ class ConnectionPool:
                 await connection.write_request(request, deadline)
                 response, reusable = await connection.read_response(request)
             else:
-                hedging = _Hedging(self, endpoint, request, deadline, connect_timeout)
-                connection, response, reusable = await hedging.run(
-                    connection, on_silence, is_replaced
-                )
+                left_seconds = deadline - sent_at
+                connection.limit_stalls(max(SILENCE_SECONDS, STALL_FRACTION * left_seconds))
+                await connection.write_request(request, deadline)
+                silence = self.silence_seconds(endpoint, request, left_seconds)
+                if await self._responds_within(endpoint, connection, silence, is_replaced):
+                    response, reusable = await connection.read_response(request)
+                else:
+                    connect_timeout = min(connect_timeout, 2 * SILENCE_SECONDS)
+                    hedging = Hedging(self, endpoint, request, deadline, connect_timeout)
+                    connection, response, reusable = await hedging.run(
+                        connection, on_silence, sent_at, silence
+                    )
         except ConnectionBroken:
             connection.close()
             raise
@@ -320,15 +328,36 @@ class ConnectionPool:
             connection.close()
             self.distrust(endpoint, (sent_at + clock()) / 2)
             raise ConnectionBroken(f"{endpoint} did not respond in time") from None
-        except _io_errors() as error:
+        except io_errors() as error:
             connection.close()
             name_of(*host_and_port(endpoint)).keep_recent()
-            raise _exchange_error(endpoint, error) from None
+            raise exchange_error(endpoint, error) from None
         except BaseException:
             connection.close()
             raise
         self._finish(endpoint, connection, response, reusable=reusable)
         return response
+
+    async def _responds_within(
+        self,
+        endpoint: str,
+        connection: Connection,
+        seconds: float,
+        is_replaced: Callable[[], Awaitable[bool]] | None,
+    ) -> bool:
+        """Wait for the response to start. Raises ConnectionBroken if the leader was replaced."""
+        if is_replaced is None:
+            return await connection.wait_readable(seconds)
+        began = clock()
+        for check_seconds in LEADER_CHECK_SECONDS:
+            if check_seconds >= seconds:
+                break
+            if await connection.wait_readable(max(0.0, began + check_seconds - clock())):
+                return True
+            if await is_replaced() and not await connection.wait_readable(0):
+                self.distrust(endpoint, clock())
+                raise ConnectionBroken(f"{endpoint} does not respond")
+        return await connection.wait_readable(max(0.0, began + seconds - clock()))
 
     def _finish(
         self, endpoint: str, connection: Connection, response: Response, *, reusable: bool
@@ -412,7 +441,20 @@ class ConnectionPool:
         connection.close()
 
 
-class _Hedging:
+class Pool(Protocol):
+    """What hedging needs of a ``ConnectionPool``."""
+
+    async def take(self, endpoint: str, connect_timeout: float) -> Connection:
+        """Return an idle or new connection. Raises NotSent."""
+
+    def distrust(self, endpoint: str, since: float) -> None:
+        """Close the idle connections without a response since then."""
+
+    def record_slow_response(self, endpoint: str, seconds: float) -> None:
+        """Record the latency of a connection that was suspected wrongly."""
+
+
+class Hedging:
     """Waits for the response to a request and to its copies on other connections.
 
     An error speaks only for the copy that got it, since another copy of a write may still be
@@ -421,7 +463,7 @@ class _Hedging:
 
     def __init__(
         self,
-        pool: ConnectionPool,
+        pool: Pool,
         endpoint: str,
         request: Request,
         deadline: float,
@@ -439,16 +481,13 @@ class _Hedging:
         self,
         original: Connection,
         on_silence: Callable[[], Awaitable[bool]],
-        is_replaced: Callable[[], Awaitable[bool]] | None,
+        sent_at: float,
+        silence: float,
     ) -> tuple[Connection, Response, bool]:
-        """Send the request; return a connection, its response, and whether to reuse it."""
-        sent_at = clock()
-        timeout = self._deadline - sent_at
-        original.limit_stalls(max(SILENCE_SECONDS, STALL_FRACTION * timeout))
-        await original.write_request(self._request, self._deadline)
-        silence = self._pool.silence_seconds(self._endpoint, self._request, timeout)
-        if await self._responds_within(original, silence, is_replaced):
-            return original, *await original.read_response(self._request)
+        """Return a connection, its response, and whether to reuse it. The others are closed.
+
+        ``original`` has carried the request, and then had no response for ``silence`` seconds.
+        """
         self._pending = [original]
         hedge_at, copies = clock(), 0
         try:
@@ -474,29 +513,9 @@ class _Hedging:
             for connection in self._pending:
                 connection.close()
 
-    async def _responds_within(
-        self,
-        original: Connection,
-        seconds: float,
-        is_replaced: Callable[[], Awaitable[bool]] | None,
-    ) -> bool:
-        """Wait for the response to start. Raises ConnectionBroken if the leader was replaced."""
-        if is_replaced is None:
-            return await original.wait_readable(seconds)
-        began = clock()
-        for check_seconds in LEADER_CHECK_SECONDS:
-            if check_seconds >= seconds:
-                break
-            if await original.wait_readable(max(0.0, began + check_seconds - clock())):
-                return True
-            if await is_replaced() and not await original.wait_readable(0):
-                self._pool.distrust(self._endpoint, clock())
-                raise ConnectionBroken(f"{self._endpoint} does not respond")
-        return await original.wait_readable(max(0.0, began + seconds - clock()))
-
     async def _send_copy(self) -> bool:
         """Return whether a copy was sent."""
-        seconds = min(self._connect_timeout, 2 * SILENCE_SECONDS, self._deadline - clock())
+        seconds = min(self._connect_timeout, self._deadline - clock())
         try:
             connection = await self._pool.take(self._endpoint, seconds)
         except ClientError:
@@ -507,7 +526,7 @@ class _Hedging:
         try:
             connection.limit_stalls(max(seconds, STALL_FRACTION * (self._deadline - clock())))
             await connection.write_request(self._request, self._deadline)
-        except _io_errors():
+        except io_errors():
             self._discard(connection, None)
             return False
         return True
@@ -520,7 +539,7 @@ class _Hedging:
             if not await connection.wait_readable(seconds):
                 return None
             response, reusable = await connection.read_response(self._request)
-        except _io_errors():
+        except io_errors():
             if connection is original:
                 raise
             self._discard(connection, None)
@@ -567,7 +586,7 @@ def connecting(endpoint: str) -> Iterator[None]:
         raise NotSent(f"{endpoint}: {describe_error(error)}", errno=errno) from None
 
 
-def _io_errors() -> tuple[type[Exception], ...]:
+def io_errors() -> tuple[type[Exception], ...]:
     """Return the errors of an exchange. A constant would make every command load ``http``."""
     return OSError, http.client.HTTPException, ValueError
 
@@ -591,7 +610,7 @@ def is_readable(descriptor: int, seconds: float) -> bool:
     return bool(poll.poll(1000 * seconds))
 
 
-def _exchange_error(endpoint: str, error: Exception) -> ExchangeError:
+def exchange_error(endpoint: str, error: Exception) -> ExchangeError:
     hint = f"is that its peer port (--port)? The HTTP port is usually {HTTP_PORT_OFFSET} higher"
     if _is_certificate_rejected(error):  # with TLS 1.3, after the handshake but before processing
         if "REQUIRED" in str(error):

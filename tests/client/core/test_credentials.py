@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import BadCredentials, Client, ClientError, Refused, Unreachable
-from anchor.client.connections import NotSent, _exchange_error
+from anchor.client.connections import NotSent, exchange_error
 from anchor.client.core.credentials import find_credentials
 from anchor.security import names, pki_directory
 from tests.api.serving import Server, serving
@@ -146,7 +146,7 @@ def test_late_certificate_rejection_counts_as_not_sent(reason: str, message: str
     """With TLS 1.3 the first request is already sent by then, but the server never reads it."""
     error = ssl.SSLError(1, f"[SSL: {reason}]")
     error.reason = reason
-    settings = _exchange_error("e", error)
+    settings = exchange_error("e", error)
     assert isinstance(settings, NotSent)
     assert str(settings).startswith(message)
 
