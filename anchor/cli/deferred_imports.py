@@ -69,6 +69,7 @@ _TABLE = {
     ".client.entries": "datetime",
     ".client.framing": "http.client",
     ".client.history.reader": ".client.entries .client.history.points",
+    ".client.pool": ".client.hedging",
     ".client.sync_io": "http.client",
     ".agent.delivery.source":
         "copy .client.discovery.listing .conventions.instance_states .conventions.rollouts",

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from anchor.client.config.blocking import Config
 from anchor.client.config.guard import Guard
-from anchor.client.connections import ConnectionPool
 from anchor.client.core.callbacks import reject_async, synchronous
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
@@ -24,6 +23,7 @@ from anchor.client.discovery.blocking import (
 from anchor.client.endpoints import FROM_ENVIRONMENT, parse_endpoints
 from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
+from anchor.client.pool import ConnectionPool
 from anchor.client.sync_io import Closing, as_async_sleep, connect, connect_async, run_sync
 from anchor.conventions.defaults import INSTANCE_TTL_SECONDS, SERVICES_PREFIX
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 
-from anchor.client import base_io, connections, framing, sync_io
+from anchor.client import base_io, connections, framing, hedging, pool, sync_io
 from anchor.client.core import backoff, lock_queue, retry
 from anchor.client.discovery import plan
 
@@ -131,6 +131,17 @@ RENAMED = {
 }
 """The current name for each old name. The alias is added to every module that has the name."""
 
+_MOVED_TO_POOL = (
+    "ConnectionPool",
+    "LEADER_CHECK_SECONDS",
+    "MAX_IDLE_PER_ENDPOINT",
+    "MAX_IDLE_SECONDS",
+    "MIN_SILENCE_SECONDS",
+    "SILENCE_FRACTION",
+    "SILENCE_SECONDS",
+    "SLOW_MEMORY_SECONDS",
+)
+
 
 def install() -> None:
     """Add the aliases. Both clients' packages call this after they have imported their modules."""
@@ -142,6 +153,9 @@ def install() -> None:
             setattr(sys.modules[parent], name, modules[_PREFIX + path])
     for name in ("BACKOFF_SECONDS", "MAX_BACKOFF_SECONDS"):
         setattr(retry, name, getattr(backoff, name))
+    for name in _MOVED_TO_POOL:
+        setattr(connections, name, getattr(pool, name))
+    vars(connections)["MAX_HEDGES"] = hedging.MAX_HEDGES
     vars(framing)["serialize_request"] = connections.serialize_request
     if aio_connection := modules.get(_PREFIX + "aio.connection"):
         for name in ("MAX_HEAD_BYTES", "MAX_LINE_BYTES", "Body", "Head", "take_head"):

@@ -8,11 +8,11 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.connections import ConnectionPool
 from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS
 from anchor.client.core.retry import RetryingCaller, TimeBudget
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import Refused
+from anchor.client.pool import ConnectionPool
 from anchor.client.sync_io import Download, as_async_sleep, run_sync
 
 if TYPE_CHECKING:

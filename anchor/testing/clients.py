@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.client import aio
-    from anchor.client.connections import ConnectionPool
     from anchor.client.core.operations import Operations
     from anchor.client.core.watch_resume import ResumingWatch
+    from anchor.client.pool import ConnectionPool
 
 
 class Clients:

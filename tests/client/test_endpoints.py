@@ -212,7 +212,7 @@ def test_hanging_discovery_does_not_fail_the_call(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_response_that_arrives_during_a_failing_liveness_check_is_used(monkeypatch):
-    monkeypatch.setattr("anchor.client.connections.SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr("anchor.client.pool.SILENCE_SECONDS", 0.01)
     monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 2)
     checked = Event()
 

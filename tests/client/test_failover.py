@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client import Client, Refused, Unreachable, connections
+from anchor.client import Client, Refused, Unreachable, pool
 from anchor.client.connections import Request
 from anchor.client.core import retry
 from anchor.client.download import open_download
@@ -91,7 +91,7 @@ def broken_endpoints(
 def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the connect and silence timeouts to a fifth."""
     monkeypatch.setattr(retry, "CONNECT_SECONDS", retry.CONNECT_SECONDS / 5)
-    monkeypatch.setattr(connections, "SILENCE_SECONDS", connections.SILENCE_SECONDS / 5)
+    monkeypatch.setattr(pool, "SILENCE_SECONDS", pool.SILENCE_SECONDS / 5)
 
 
 @pytest.mark.usefixtures("short_timeouts")

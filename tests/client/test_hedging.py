@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from anchor.client import Client, CommitUnknown, Unreachable, connections
+from anchor.client import Client, CommitUnknown, Unreachable, pool
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, problem
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
@@ -14,7 +14,7 @@ NO_LEADER = problem(503, "no_leader", retryable=True)
 
 @pytest.fixture(autouse=True)
 def short_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "SILENCE_SECONDS", 0.1)
+    monkeypatch.setattr(pool, "SILENCE_SECONDS", 0.1)
 
 
 @pytest.mark.parametrize("copy", [Act.HANG, Act.CLOSE, NO_LEADER])
@@ -48,7 +48,7 @@ def test_error_for_a_copy_does_not_settle_the_original() -> None:
 
 
 def test_slow_node_gets_few_copies(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "SILENCE_SECONDS", 0.02)
+    monkeypatch.setattr(pool, "SILENCE_SECONDS", 0.02)
     with FakeNode(Act.HANG) as node, Client(node.endpoint, timeout=1.2) as client:
         with pytest.raises(Unreachable):
             client.get("k")

@@ -13,7 +13,6 @@ from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.tasks import shielded
 from anchor.client.config.aio import Config
 from anchor.client.config.guard import Guard
-from anchor.client.connections import ConnectionPool
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
 from anchor.client.core.operations.factories import Factories
@@ -22,6 +21,7 @@ from anchor.client.discovery.handles import TTL_SECONDS
 from anchor.client.endpoints import FROM_ENVIRONMENT, parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
 from anchor.client.errors import Unreachable
+from anchor.client.pool import ConnectionPool
 from anchor.conventions.instances import PREFIX
 
 if TYPE_CHECKING:

@@ -21,7 +21,6 @@ from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
-from anchor.client.connections import ConnectionPool
 from anchor.client.core.callbacks import reject_async, synchronous
 from anchor.client.core.fork_safety import (
     call_after_fork,
@@ -31,6 +30,7 @@ from anchor.client.core.fork_safety import (
     prepare_for_threads,
 )
 from anchor.client.errors import ClientError
+from anchor.client.pool import ConnectionPool
 from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
 
 if TYPE_CHECKING:

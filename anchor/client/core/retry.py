@@ -29,7 +29,6 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.client.clock import clock
 from anchor.client.connections import (
-    SILENCE_SECONDS,
     ConnectionBroken,
     NotHTTP,
     NotResolved,
@@ -49,6 +48,7 @@ from anchor.client.core.responses import (
     rejects_key_in_query,
 )
 from anchor.client.errors import BadCredentials, ClientError, CommitUnknown, Refused, Unreachable
+from anchor.client.pool import SILENCE_SECONDS
 from anchor.conventions.effects import Effect
 from anchor.conventions.key_paths import is_normalized, path_form
 
@@ -56,8 +56,9 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Awaitable, Callable, Sequence
 
-    from anchor.client.connections import ConnectionPool, Response
+    from anchor.client.connections import Response
     from anchor.client.endpoints import Endpoints
+    from anchor.client.pool import ConnectionPool
 
 OVERLOAD_MEMORY_SECONDS = 5.0
 """For this long after a report of overload, a slow response is no reason for hedging."""

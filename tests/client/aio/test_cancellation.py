@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.client import connections
+from anchor.client import pool
 from anchor.client.aio import Client
 from anchor.client.core import retry
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
@@ -113,7 +113,7 @@ def test_call_can_be_canceled_during_the_liveness_check(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The check uses a second connection."""
-    monkeypatch.setattr(connections, "SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr(pool, "SILENCE_SECONDS", 0.01)
     monkeypatch.setattr(retry, "DISCOVERY_TIMEOUT_SECONDS", 0.05)
 
     async def cancel_everywhere(one: FakeNode, other: FakeNode) -> int:

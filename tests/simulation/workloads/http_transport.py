@@ -9,15 +9,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import (
-    SILENCE_SECONDS,
-    ConnectionBroken,
-    ExchangeError,
-    NotSent,
-    Response,
-)
+from anchor.client.connections import ConnectionBroken, ExchangeError, NotSent, Response
 from anchor.client.core.responses import UPGRADING
 from anchor.client.errors import Refused
+from anchor.client.pool import SILENCE_SECONDS
 from tests.simulation.workloads.http_handler import RequestHandler
 from tests.simulation.workloads.http_stream import TurnStream
 from tests.simulation.workloads.process import Signal

@@ -28,7 +28,7 @@ from tests.simulation.workloads.process import Process, Signal
 if TYPE_CHECKING:
     import random
 
-    from anchor.client.connections import ConnectionPool
+    from anchor.client.pool import ConnectionPool
     from tests.simulation.plan import Plan
     from tests.simulation.reference import Reference
     from tests.simulation.world.cluster import Cluster

@@ -34,10 +34,10 @@ from anchor.client.endpoints import Endpoints
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from anchor.client.connections import ConnectionPool
     from anchor.client.core.backoff import Delays
     from anchor.client.core.credentials import Credentials
     from anchor.client.errors import ClientError
+    from anchor.client.pool import ConnectionPool
 
 __all__ = ["LEADER_STATUS_SECONDS", "TIMEOUT_SECONDS", "Operations", "Send"]
 
