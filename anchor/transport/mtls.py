@@ -72,8 +72,6 @@ class PeerTls:
         self._credentials.failed_handshakes["node"] += 1
         self.on_rejected(host, reason)
 
-    # --- Incoming connections ---
-
     def accept(self, sock: socket.socket, host: str) -> Handshake | None:
         """Perform the server's handshake. Return None if the socket should be closed."""
         try:
@@ -104,8 +102,6 @@ class PeerTls:
         if rejection:
             self._reject(host, rejection)
         return Handshake(tls_session, nodes=nodes, rejection=rejection)
-
-    # --- Outgoing connections ---
 
     def use_plaintext(self, address: tuple[str, int]) -> bool:
         """Return whether to dial in plaintext, because the address recently did not support TLS."""

@@ -160,8 +160,6 @@ class RpcConnection:
             raise
         self._socket = cast("socket.socket", stream)
 
-    # --- Sending ---
-
     def flush(self) -> None:
         """Send the frames that were passed to ``write``."""
         if self._output:
@@ -253,8 +251,6 @@ class RpcConnection:
         """Whether the connection is open and has not received a GOAWAY."""
         return self.is_open and self.goaway_code is None
 
-    # --- Failure detection ---
-
     def last_activity(self, now: float) -> float:
         """Return when the peer last sent data or drained a congested connection; 0 if never.
 
@@ -273,8 +269,6 @@ class RpcConnection:
         """Return how many bytes the peer's TCP has acknowledged, and how many it has yet to."""
         waiting_bytes = _unacknowledged_bytes(self._socket) if self.is_open else 0
         return self._written_bytes - waiting_bytes, waiting_bytes
-
-    # --- Receiving ---
 
     def read(self) -> None:
         """Read and dispatch until the connection closes, then fail its calls."""
@@ -350,8 +344,6 @@ class RpcConnection:
         if not self.http.streams:
             self.close(stopping)
 
-    # --- HTTP/2 events ---
-
     def parse_request(self, headers: Headers) -> Headers:
         return headers
 
@@ -398,8 +390,6 @@ def _unacknowledged_bytes(sock: socket.socket) -> int:
     return 0
 
 
-# Describes socket and TLS errors for log lines. "It" is the peer that the line names.
-
 PEER_WITHOUT_TLS = (
     "the peer does not use TLS; start it with --secure, or this node with --secure-mode permissive "
     "until all nodes use TLS"
@@ -435,7 +425,7 @@ _CERTIFICATE_ERRORS = {
 
 
 def describe_error(error: OSError) -> str:
-    """Return a short description of a socket or TLS error."""
+    """Describe a socket or TLS error for a log line. "It" is the peer that the line names."""
     reason: str | None = getattr(error, "reason", None)
     certificate_error = _CERTIFICATE_ERRORS.get(getattr(error, "verify_code", 0))
     if certificate_error:
