@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import signal
@@ -15,13 +16,17 @@ if TYPE_CHECKING:
 
 GRACE_SECONDS = 5.0
 SHELL = "/bin/sh"
+_QUOTING_HINT = "; if that is a whole command line, remove its quotes or put sh -c before it"
 
 
 class CommandError(Exception):
     """The command cannot be started."""
 
     def __init__(self, name: str, reason: str | None = None) -> None:
-        missing = f"{name}: command not found or not executable"
+        hint = _QUOTING_HINT if " " in name else ""
+        missing = f"{name}: command not found or not executable{hint}"
+        if reason == os.strerror(errno.ENOENT):
+            reason += hint
         super().__init__(f"cannot start {name}: {reason}" if reason else missing)
         self.reason = reason
 

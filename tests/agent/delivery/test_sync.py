@@ -104,6 +104,7 @@ def test_once_writes_the_format_of_the_name_and_repeats_nothing(once, client, tm
         (("--to=.", "--format=env"), 1, "not a regular file"),
         (("--to=a.env", "--check=exit 9"), 1, "the check exited with 9"),
         (("--to=a.env", "--", "./absent"), 1, "./absent cannot be started"),
+        (("--to=a.env", "--", "echo reload shop"), 1, "remove its quotes"),
     ],
 )
 def test_a_failure_has_a_reason_and_an_exit_code(once, client, words, code, message):
