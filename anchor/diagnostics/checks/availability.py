@@ -23,10 +23,7 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
     """Fail without a quorum or without a leader that commits; warn if leaders do not last."""
     node_id, unready = cluster.node_id, cluster.local["unready"]
     if "membership" in unready and cluster.local["status"]["role"] != "learner":
-        fix = Fix(
-            "Look the reason up under 'A node does not join'",
-            deployment_of(cluster).subcommand("help", "troubleshooting"),
-        )
+        fix = _join_fix(cluster)
         message = f"{node_id} does not serve: {unready['membership']}"
         return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]
     down, witness = cluster.down_voters, cluster.witness
@@ -64,6 +61,13 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
         message = f"the leader changes often; {cluster.leader_id} leads for now"
         return [Finding(Result.WARN, message, flapping, longer_timeout(cluster, advice))]
     return passed(f"{cluster.leader_id} leads, and {node_id} reaches {share}")
+
+
+def _join_fix(cluster: Cluster, advice: str = "") -> Fix:
+    return Fix(
+        f"{advice}Look the reason up under 'A node does not join'",
+        deployment_of(cluster).subcommand("help", "troubleshooting"),
+    )
 
 
 def check_members(cluster: Cluster) -> list[Finding]:
@@ -106,10 +110,13 @@ def check_spare_members(cluster: Cluster) -> list[Finding]:
         message = f"a failure can stop the cluster while {witness.problem or witness.exposure}"
         return [Finding(Result.WARN, message, (), restore_redundancy(cluster), not witness.error)]
     learners = [i for i in sorted(cluster.alive) if cluster.members[i]["role"] == "learner"]
+    leader = cluster.documents.get(cluster.leader_id or "", {})
     message = "the cluster stops if one more voter fails"
     if down:
         message = message if spare == 0 else "too many voters have failed already"
         fix = start_fix(cluster, down[0])
+    elif "membership" in leader.get("unready", {}):  # a restored leader promotes all or none
+        fix = _join_fix(cluster, f"{cluster.leader_id} does not serve yet. ")
     elif learners:
         command = client_command(cluster, "member", "promote", learners[0])
         fix = Fix(f"Make the learner {learners[0]} a voter", command)

@@ -11,6 +11,7 @@ from anchor.cli.parse.parser import parse_command_line
 from anchor.conventions.client_limits import LimitUse
 from anchor.diagnostics import doctor
 from anchor.diagnostics.checks import CHECKS
+from anchor.diagnostics.checks.availability import check_spare_members
 from anchor.diagnostics.deployments import deployment_of
 from anchor.diagnostics.findings import Cluster, Result
 from anchor.event_loop.internal_errors import RecentErrors
@@ -276,6 +277,17 @@ def test_another_host_is_started_with_its_own_names_and_only_on_its_data():
     settings = plans_of(command)[0].settings
     assert (settings.node_id, settings.address) == ("node3", "host-node3:7001")
     assert settings.peers == ("host-node1:7001", "host-node2:7001")
+
+
+@pytest.mark.parametrize(
+    ("unready", "command"),
+    [({}, "member promote node2"), ({"membership": "restored"}, "help troubleshooting")],
+)
+def test_a_promotion_is_not_advised_while_a_restored_leader_waits(unready, command):
+    cluster = Cluster("node1", reports_with({"node1.voters": ["node1"], "node1.unready": unready}))
+    cluster.members["node2"]["role"] = "learner"
+    (finding,) = check_spare_members(cluster)
+    assert command in finding.fix.command
 
 
 def test_the_deployment_is_recognized(monkeypatch, tmp_path):
