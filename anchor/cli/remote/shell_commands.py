@@ -14,9 +14,14 @@ from anchor.cli.usage.help import program_name
 
 def command_line(plan: RunSubcommand, *words: str) -> str:
     """Return a shell command that runs a subcommand on the plan's cluster, as the plan's user."""
+    return with_program(arguments_for(plan, *words))
+
+
+def with_program(arguments: str) -> str:
+    """Put the program, as the user started it, before arguments that are already quoted."""
     program = program_name(sys.argv[0])
     program = program if program == "python -m anchor" else _shell_word(program)
-    return f"{program} {arguments_for(plan, *words)}"
+    return f"{program} {arguments}"
 
 
 def arguments_for(plan: RunSubcommand, *words: str) -> str:

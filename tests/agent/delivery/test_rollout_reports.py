@@ -92,6 +92,7 @@ def records(url):
 @pytest.fixture
 def anchor(url, capsys, monkeypatch):
     """Runs a command in this process. Each of ``pauses`` is called in place of a poll's pause."""
+    monkeypatch.setattr("sys.argv", ["anchor.pyz"])
 
     def run(*words, pauses=()):
         pending = list(pauses)
@@ -108,7 +109,7 @@ def take_back(anchor, records):
     """Run the commands that the failure suggests, and return its text."""
     result = anchor("rollout", records.name, "--wait=1m")
     assert result.code == 1
-    for command in re.findall("To take it back: (.*)", result.err):
+    for command in re.findall("To take it back: anchor.pyz (.*)", result.err):
         assert anchor(*shlex.split(command), "--yes").code == 0
     assert records.keys().digests == records.good.digests, result.err
     return result.err

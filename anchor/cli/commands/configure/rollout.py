@@ -18,7 +18,7 @@ from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand, check_name
 from anchor.cli.remote.history import note_restriction
-from anchor.cli.remote.shell_commands import arguments_for
+from anchor.cli.remote.shell_commands import arguments_for, with_program
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
 from anchor.cli.undo.dialog import show_origin
@@ -161,7 +161,8 @@ def _advice(plan: RunSubcommand, obstacle: Status, cause: Cause | None) -> Itera
     if cause:
         yield from _describe_cause(plan, cause)
     if obstacle.attempt:
-        yield f"To try again: {_command(plan, 'rollout', plan.operands[0], '--retry')}"
+        command = _command(plan, "rollout", plan.operands[0], "--retry")
+        yield f"To try again: {with_program(command)}"
 
 
 def _describe_cause(plan: RunSubcommand, cause: Cause) -> Iterator[str]:
@@ -170,13 +171,15 @@ def _describe_cause(plan: RunSubcommand, cause: Cause) -> Iterator[str]:
     if cause.first:
         if cause.first.revision != cause.revision:
             yield f"It began with revision {cause.first.revision}{show_origin(cause.first)}."
-        yield from (f"To take it back: {each}" for each in _revert_commands(plan, cause))
+        for command in _revert_commands(plan, cause):
+            yield f"To take it back: {with_program(command)}"
     elif cause.good and not single_key_of(os.fsencode(cause.prefixes[0])):
         yield (
             "The last good keys are no longer in the history. Correct the keys, or, if there is an "
             "archive, take the change back with:"
         )
-        yield from (f"  {each}" for each in _revert_commands(plan, cause, "--archive", "LOCATION"))
+        for command in _revert_commands(plan, cause, "--archive", "LOCATION"):
+            yield f"  {with_program(command)}"
     else:
         yield "The history has no good keys. Correct the keys, the template or the command."
 
