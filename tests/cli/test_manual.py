@@ -62,6 +62,18 @@ def test_markdown_is_converted_to_readable_text() -> None:
     assert manual.as_text(PAGE) == SHOWN
 
 
+@pytest.mark.parametrize(
+    ("link", "shown"),
+    [
+        ("[undo](history.md#undoing-changes)", 'undo (help history, "Undoing changes")'),
+        ("[undoing changes](history.md#undoing-changes)", "undoing changes (help history)"),
+        ("[these steps](#a-nodes-disk)", 'these steps (see "A node\'s disk")'),
+    ],
+)
+def test_a_link_names_its_heading(link: str, shown: str) -> None:
+    assert manual.as_text(f"{link}\n\n## A node's disk\n").splitlines()[0] == shown
+
+
 @pytest.mark.parametrize("name", manual.pages())
 def test_every_page_fits_a_terminal(name: str) -> None:
     """Only code lines may be wider than 80 columns."""

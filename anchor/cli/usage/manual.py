@@ -1,7 +1,7 @@
 """The manual that ships with the program: one Markdown page per topic, in ``anchor/manual``.
 
-For a terminal, tables become columns and links name the ``help`` page to open. Every file is a
-page. Its first line, ``# Title: summary``, supplies the summary that ``help`` lists.
+For a terminal, tables become columns and links name the ``help`` page and its heading. Every file
+is a page. Its first line, ``# Title: summary``, supplies the summary that ``help`` lists.
 """
 
 from __future__ import annotations
@@ -54,7 +54,8 @@ _MAX_INDENT = 38  # maximum indent of a table's wrapped last column
 
 _FENCE = re.compile(r"^ *```.*\n", re.MULTILINE)
 _HIDDEN = re.compile(r"^ *(?:!\[|<!--).*\n", re.MULTILINE)  # images and comments
-_LINK = re.compile(r"\[([^]]+)\]\(([^)#]*)(?:#[^)]*)?\)")
+_LINK = re.compile(r"\[([^]]+)\]\(([^)#]*)#?([^)]*)\)")
+_HEADING = re.compile(r"^##+ (.*)", re.MULTILINE)
 _PARAGRAPH = re.compile(
     r"^( *(?:- |\d+\. )?)[^|#\s].*(?:\n *(?!- |\d+\. )[^|#\s].*)*", re.MULTILINE
 )
@@ -73,11 +74,11 @@ def pages() -> dict[str, str]:
 def page(name: str) -> str:
     """Return a page, or the place to which it has moved, as text for a terminal."""
     name, heading = MOVED_PAGES.get(name, (name, ""))
-    text = (DIRECTORY / f"{name}.md").read_text(encoding="utf-8")
+    text = as_text((DIRECTORY / f"{name}.md").read_text(encoding="utf-8"))
     if heading:
         section = text[text.index(f"\n## {heading}\n") :]
         text = f"This is a part of the page '{name}'.\n{section}"
-    return as_text(text).rstrip()
+    return text.rstrip()
 
 
 def show_in_pager(text: str) -> None:
@@ -95,7 +96,9 @@ def show_in_pager(text: str) -> None:
 def as_text(markdown: str) -> str:
     """Convert Markdown to text for a terminal."""
     parts = _FENCE.split(markdown)  # odd parts are code blocks
-    shown = [_code(part) if number % 2 else _prose(part) for number, part in enumerate(parts)]
+    shown = [
+        _code(part) if number % 2 else _prose(part, markdown) for number, part in enumerate(parts)
+    ]
     return re.sub(r"\n{3,}", "\n\n", "".join(shown))
 
 
@@ -103,8 +106,8 @@ def _code(text: str) -> str:
     return textwrap.indent(text, "    ")
 
 
-def _prose(text: str) -> str:
-    text = _LINK.sub(_format_link, _HIDDEN.sub("", text))
+def _prose(text: str, markdown: str) -> str:
+    text = _LINK.sub(lambda link: _format_link(link, markdown), _HIDDEN.sub("", text))
     return _TABLE.sub(_format_table, _PARAGRAPH.sub(_wrap, text))
 
 
@@ -118,11 +121,26 @@ def _wrap(paragraph: re.Match[str]) -> str:
     return wrapper.fill(words)
 
 
-def _format_link(link: re.Match[str]) -> str:
-    text, target = link.groups()
+def _format_link(link: re.Match[str], markdown: str) -> str:
+    """Return a link of the page ``markdown`` as its text and the place that it leads to."""
+    text, target, fragment = link.groups()
+    places = []
     if target.endswith(".md"):
-        return f"{text} (help {Path(target).stem})"
-    return f"{text} ({target})" if target else text
+        path = DIRECTORY / target
+        places.append(f"help {path.stem}")
+        markdown = path.read_text(encoding="utf-8") if path.is_file() else ""
+    elif target:
+        return f"{text} ({target})"
+    if fragment != _fragment_of(text):  # otherwise the text already is the heading
+        headings = {_fragment_of(each): each for each in _HEADING.findall(markdown)}
+        if fragment in headings:
+            places.append(f'"{headings[fragment]}"' if target else f'see "{headings[fragment]}"')
+    return f"{text} ({', '.join(places)})" if places else text
+
+
+def _fragment_of(heading: str) -> str:
+    """Return the URL fragment that GitHub gives a heading."""
+    return re.sub(r"[^\w-]", "", "-".join(heading.lower().split()))
 
 
 def _format_table(table: re.Match[str]) -> str:
