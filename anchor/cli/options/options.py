@@ -24,9 +24,8 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-_HOUR_MS = 3_600_000
 _UNITS = {
-    "TIME": {"h": _HOUR_MS, "m": 60_000, "s": 1000, "ms": 1},
+    "TIME": {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1},
     "SIZE": {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "B": 1},
 }
 
@@ -216,8 +215,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number", setting="workers"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "how long old revisions stay available to reads and watches; at least 10000 changes "
-           "are kept (default 90d)", "number", long_duration_warning(24 * _HOUR_MS),
-           setting="history_ms"),
+           "are kept (default 90d)", "number", long_duration_warning, setting="history_ms"),
     Option("history-bytes", "SIZE", value_types.byte_count(1 << 20, 1 << 40), _TIMING,
            "maximum size of that MVCC history (default {default})", "number",
            setting="history_bytes"),
@@ -230,8 +228,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "number", missing_unit_warning(range(1, 10), "ms", "s"), setting="slow_threshold_ms"),
     Option("remove-dead-after", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "remove members that have been unreachable this long, such as 24h (default: never)",
-           "number", long_duration_warning(_HOUR_MS),
-           setting="remove_dead_after_ms"),
+           "number", long_duration_warning, setting="remove_dead_after_ms"),
     Option("stay-at-protocol", "N", value_types.integer(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
            _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number",
            setting="stay_at_protocol"),
@@ -246,11 +243,10 @@ NODE_OPTIONS: tuple[Option, ...] = (
            setting="backup_recipients"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
            "interval between backups (default {default})", "number",
-           long_duration_warning(_HOUR_MS), setting="backup_every_ms"),
+           long_duration_warning, setting="backup_every_ms"),
     Option("backup-verify-every", "TIME", value_types.milliseconds(0, 31_622_400_000), _BACKUPS,
            "interval between test restores of the archive (default {default}; 0 turns them off)",
-           "number", long_duration_warning(_HOUR_MS),
-           setting="backup_verify_every_ms"),
+           "number", long_duration_warning, setting="backup_verify_every_ms"),
     Option("backup-keep", "N", value_types.integer(1, 100_000), _BACKUPS,
            "number of backups to keep (default {default})", "number", setting="backup_keep"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
@@ -300,7 +296,8 @@ SUBCOMMAND_OPTIONS: tuple[Option, ...] = (
     *CLIENT_OPTIONS,
     Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, default_unit_ms=1000),
            _CLIENT, "timeout including retries, such as 500ms or 3s; a number without a unit is "
-           "seconds (default 10s; 35s for membership changes)"),
+           "seconds (default 10s; 20s for doctor, 35s for membership changes, 1m for du and 10m "
+           "for compact)"),
     Option("consistency", "LEVEL", value_types.OneOf("linearizable", "lease", "stale"), _CLIENT,
            "read consistency: linearizable, lease or stale (default linearizable)"),
 )  # fmt: skip

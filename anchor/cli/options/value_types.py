@@ -45,34 +45,22 @@ def missing_unit_warning(numbers: range, unit: str, likely_unit: str) -> Callabl
     """
 
     def warning_for(text: str) -> str:
-        match = re.fullmatch(r"([0-9]{1,15})(\.0*)?", text)
+        match = re.fullmatch(r"([0-9]{1,9})(\.0*)?", text)
         if not match or int(match[1]) not in numbers:
             return ""
         number = match[1]
         actual, likely = number + unit, number + likely_unit
-        return (
-            f"has no unit and is read as {_with_meaning(actual)}; "
-            f"write {_with_meaning(likely)} if you meant that, or {actual}"
-        )
+        return f"has no unit and is read as {actual}; write {likely} if you meant that, or {actual}"
 
     return warning_for
 
 
-def _with_meaning(value: str) -> str:
-    """Explain a duration whose number is too large to read: ``604800ms (10 min)``."""
-    if re.match("[0-9]{4}", value) and (ms := parse_milliseconds(value)):
-        return f"{value} ({format_duration(float(ms) / 1000).replace('.0 ', ' ')})"
-    return value
-
-
-def long_duration_warning(plausible_ms: int) -> Callable[[str], str]:
-    """Return the ``missing_unit_warning`` of a duration that is usually hours or days.
-
-    A number below ``plausible_ms`` was probably meant as seconds, or as hours if it is small.
-    """
-    hours = missing_unit_warning(range(1, 1000), "ms", "h")
-    seconds = missing_unit_warning(range(1000, plausible_ms), "ms", "s")
-    return lambda text: hours(text) or seconds(text)
+def long_duration_warning(text: str) -> str:
+    """Warn of any positive number without a unit in a duration that is usually hours or days."""
+    if not text[-1:].isdigit() or not (ms := parse_milliseconds(text, 1)):
+        return ""
+    meaning = format_duration(float(ms) / 1000).replace(".0 ", " ")
+    return f"has no unit and is read as {text}ms ({meaning}); add a unit: ms, s, m, h or d"
 
 
 def quoted_path_warning(text: str) -> str:
@@ -278,6 +266,7 @@ def directory(text: str) -> Path:
 
 def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str], int]:
     """Return a parser of durations (``250ms``, ``1.5s``, ``1h30m``) from ``low`` to ``high`` ms."""
+    likely_unit = "h" if high > 86_400_000 else "s"  # of a bare number that is too small
 
     def parse(text: str) -> int:
         text = text.strip()
@@ -287,7 +276,7 @@ def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str
         if not low <= exact <= high or exact != int(exact):
             limits = f"from {format_exact_duration(low)} to {format_exact_duration(high)}"
             message = f"must be whole milliseconds {limits}"
-            other = "s" if default_unit_ms == 1 else "ms"
+            other = likely_unit if default_unit_ms == 1 else "ms"
             meant = parse_milliseconds(text + other) if text[-1].isdigit() else None
             if meant is not None and low <= meant <= high:
                 message += f"; did you mean {text}{other}?"

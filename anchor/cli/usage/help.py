@@ -95,7 +95,7 @@ def subcommand_help(program: str, parts: Help) -> str:
 
 def group_help(program: str, group: Sequence[Help]) -> str:
     """Return the ``--help`` text of a word such as ``token``, which several subcommands share."""
-    examples = _format_examples(program, [each.examples[0] for each in group])
+    examples = _format_examples(program, group[0].examples)
     rows = _format_columns((each.synopsis, each.summary) for each in group)
     footer = _footer(program, group[0])
     return f"{examples}\n\nSubcommands (each has its own --help)\n{rows}\n\n{footer}"

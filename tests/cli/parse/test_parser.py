@@ -277,9 +277,10 @@ def test_a_long_duration_in_bare_seconds_warns_once(start, name):
     (warning,) = plan(f"{line} 604800").warnings
     assert warning == (
         f"--{name} 604800: has no unit and is read as 604800ms (10 min); "
-        "write 604800s (7 days) if you meant that, or 604800ms"
+        "add a unit: ms, s, m, h or d"
     )
-    for intended in ("604800s", "604800ms", "604800000"):
+    assert plan(f"{line} 5184000").warnings  # 60 days in seconds
+    for intended in ("604800s", "604800ms", "7d"):
         parsed = plan(f"{line} {intended}")
         assert not isinstance(parsed, UsageErrors)
         assert parsed.warnings == ()
@@ -288,9 +289,18 @@ def test_a_long_duration_in_bare_seconds_warns_once(start, name):
 @pytest.mark.parametrize(
     "option", [each for each in NODE_OPTIONS if each.metavar == "TIME"], ids=lambda each: each.name
 )
-def test_every_duration_of_a_node_warns_of_a_small_number_but_not_of_its_default(option):
+def test_every_duration_of_a_node_warns_of_a_small_number_but_not_with_a_unit(option):
     assert option.warning_for("5")
-    assert not option.warning_for(str(option.default))
+    assert not option.warning_for("5ms")
+
+
+def test_zero_needs_no_unit():
+    assert plan("--id a --backup-to /b --backup-verify-every 0").warnings == ()
+
+
+@pytest.mark.parametrize("name", ["history", "remove-dead-after"])
+def test_a_small_bare_number_in_a_long_duration_suggests_hours(name):
+    assert "did you mean 24h?" in str(plan(f"--id a --{name} 24"))
 
 
 @pytest.mark.parametrize(

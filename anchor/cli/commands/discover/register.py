@@ -133,7 +133,7 @@ SUBCOMMANDS = {
         "command at once. Exits with the command's exit code. An HTTP check uses no proxy and "
         "follows no redirect, sends the URL's user and password, and trusts the CAs of the system "
         "or of SSL_CERT_FILE.",
-        examples=("anchor.pyz register web localhost:8080 --check tcp -- ./server",),
+        examples=("anchor.pyz register web 10.0.0.7:8080 --check tcp -- ./server",),
         page="discovery",
         options=_OPTIONS, check=_check,
         extra_operands_hint="Put '--' before the command, and quotes around a check command.",

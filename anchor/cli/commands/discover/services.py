@@ -192,7 +192,7 @@ SUBCOMMANDS = {
         "A malformed value is skipped with a warning.",
         examples=(
             "anchor.pyz services",
-            "anchor.pyz services web localhost:8080 --maintenance 'new disk'",
+            "anchor.pyz services web 10.0.0.7:8080 --maintenance 'new disk'",
         ),
         page="discovery",
         options=(

@@ -391,6 +391,8 @@ _HELP = Help(
     ),
     page="deploy",
     details="""\
+Without --secure, anyone who reaches the ports has full access.
+
 Pass any options that you would start the node with ('help flags'). install:
 - copies this file to /usr/local/bin
 - writes the options to /etc/anchor/anchor.toml
