@@ -49,6 +49,7 @@ def append_removal(path, protocol_version, *later):
         directory.log.sync()
 
 
+@pytest.mark.system
 def test_discarding_keeps_the_earlier_entries_and_the_original(path, monkeypatch):
     fail_at_entry_15(monkeypatch, KeyError("bug"))
     used = 20 * FIRST_LONG_REVISION

@@ -152,6 +152,7 @@ def test_every_route_method_and_read_is_classified(store):
     assert missing == {"may_read", "may_read_range", "authorize_reads"}  # They only authorize.
 
 
+@pytest.mark.system
 def test_exactly_the_requests_that_read_are_recorded(app, user, caplog):
     """Another test ensures that ``TABLE`` has every route."""
     for method, path, body, headers, _ in TABLE:

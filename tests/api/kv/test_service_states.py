@@ -65,6 +65,7 @@ def test_unreadable_keys_reveal_no_name_and_cause_no_wrong_state(app, prefixes, 
     assert listed(app, "some") == counted(app, "some") == [("web", state) for state in states]
 
 
+@pytest.mark.system
 def test_a_long_list_has_each_instance_once(app):
     expected = sorted((f"s{n}", STATES[n % 5 % 4]) for n in range(600))
     keys = (item for name, state in expected for item in keys_of(name, "a:1", state).items())

@@ -84,6 +84,7 @@ def etcd(request) -> Iterator[Etcd]:
     current_caller.set(NO_CALLER)
 
 
+@pytest.mark.system
 def test_login_has_the_roles_permissions_until_the_password_changes(etcd: Etcd) -> None:
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", password=SECRET))
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="app"))
@@ -115,6 +116,7 @@ def hashed(password: str) -> dict[str, str]:
     return {"hashedPassword": b64encode(password_hash).decode()}
 
 
+@pytest.mark.system
 def test_setting_the_same_password_keeps_the_logins(etcd: Etcd) -> None:
     plain, by_hash = {"password": SECRET}, hashed(SECRET)
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann"))
@@ -225,6 +227,7 @@ def test_permission_for_an_arbitrary_range_is_rejected(
     assert raised.value.code is Code.INVALID_ARGUMENT
 
 
+@pytest.mark.system
 def test_permission_that_no_log_entry_holds_is_rejected(etcd: Etcd) -> None:
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="r"))
     grant = pb.AuthRoleGrantPermissionRequest(name="r", perm=pb.Permission(key=b"\1" * 400_000))
@@ -322,6 +325,7 @@ def test_what_an_older_member_would_ignore_needs_protocol_6(name, message) -> No
             getattr(service, name)(message)
 
 
+@pytest.mark.system
 def test_password_hashes_are_salted_and_verifiable() -> None:
     password_hash = hash_password("secret")
     assert verify_password("secret", password_hash)

@@ -128,6 +128,7 @@ def test_growth_in_small_steps_adds_up(node):
     assert noise_bytes == 300_000
 
 
+@pytest.mark.system
 def test_a_charge_lasts_as_long_as_its_key(node):
     writes = node.fill(b"team/a%d")
     node.apply(*writes)
@@ -137,6 +138,7 @@ def test_a_charge_lasts_as_long_as_its_key(node):
     assert len(node.fill(b"team/b%d")) == len(writes)
 
 
+@pytest.mark.system
 def test_locks_with_ever_new_keys_do_not_use_up_the_reserve(node):
     for number in range(2000):
         lock = expiring(b"locks/%d" % number)
