@@ -13,6 +13,7 @@ from tests.admission.model import Node, Request, Sender
 both_apis = pytest.mark.parametrize("states_timeout", [True, False], ids=["grpc", "http"])
 
 
+@pytest.mark.system
 @both_apis
 @pytest.mark.parametrize(("capacity", "load"), [(100, 3), (100, 30), (1000, 1.5), (1000, 3)])
 def test_an_overloaded_node_keeps_its_rate_refuses_in_time_and_recovers(
@@ -82,6 +83,7 @@ def test_a_burst_is_served_whole(states_timeout):
     assert burst.served == 10_000
 
 
+@pytest.mark.system
 @both_apis
 def test_clients_that_wait_for_each_response_are_never_refused(states_timeout):
     node, crowd = Node(), Sender(timeout=5, states_timeout=states_timeout, repeats=True)
@@ -106,6 +108,7 @@ def test_refusals_do_not_keep_an_overload_up(states_timeout, timeout):
     assert (workers.served > 1400, workers.failed) == (True, 0)
 
 
+@pytest.mark.system
 @both_apis
 def test_a_client_that_gives_up_costs_waiting_workers_nothing(states_timeout):
     node, workers = Node(), Sender(timeout=10, states_timeout=states_timeout, repeats=True)
@@ -117,6 +120,7 @@ def test_a_client_that_gives_up_costs_waiting_workers_nothing(states_timeout):
     assert (workers.served > 8000, workers.failed) == (True, 0)
 
 
+@pytest.mark.system
 @both_apis
 @pytest.mark.parametrize("rates", [(200, 80), (300, 200), (5, 600), (100, 900)], ids=str)
 @pytest.mark.parametrize(("fault", "seconds"), [("fsync", 15), ("is_leader_paused", 3)])

@@ -178,6 +178,7 @@ def test_denied_and_hidden_keys_are_not_recorded_as_read(store, caplog):
     app.authorizer.audit.flush()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("name", "message", "expected"), CALLS)
 def test_grpc_calls(app, user, caplog, name, message, expected):
     with grpc_client(app.authorized_store) as client:
@@ -186,6 +187,7 @@ def test_grpc_calls(app, user, caplog, name, message, expected):
     assert expected in found if expected else not found
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("user", ["admin"])
 @pytest.mark.parametrize(("name", "message", "expected"), [c for c in CALLS if c[0] in JSON_PATHS])
 def test_gateway_calls(app, user, caplog, name, message, expected):

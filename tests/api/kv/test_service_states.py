@@ -46,6 +46,7 @@ def test_each_instance_has_one_state_whatever_lies_between_its_keys(app):
     assert len(app.request("admin", "GET", "/services").json) == 1
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("prefixes", "states"),
     [

@@ -131,6 +131,7 @@ def test_setting_the_same_password_keeps_the_logins(etcd: Etcd) -> None:
         assert etcd.api.authorizer.access.caller(token.encode()).name == "ann"
 
 
+@pytest.mark.system
 def test_a_password_that_differs_only_where_bcrypt_ignores_it_is_new(etcd: Etcd) -> None:
     old = "x" * 72
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", **hashed(old)))
@@ -185,6 +186,7 @@ REVEALING_WRITES = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("what", REVEALING_WRITES)
 def test_write_only_user_cannot_learn_existing_state(etcd: Etcd, what: str) -> None:
     request = REVEALING_WRITES[what]
@@ -197,6 +199,7 @@ def test_write_only_user_cannot_learn_existing_state(etcd: Etcd, what: str) -> N
     etcd.call("sender", "put", pb.PutRequest(key=b"app/k", value=b"new"))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("name", "password"), [("ann", "wrong"), ("bob", "secret"), ("ann", "")])
 def test_wrong_password_and_unknown_user_get_the_same_error(
     etcd: Etcd, name: str, password: str
@@ -212,6 +215,7 @@ def test_own_api_token_works_as_a_password(etcd: Etcd) -> None:
         etcd.log_in("writer", "reader")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("key", "range_end"), [(b"a", b"c"), (b"a", b"\0"), (b"a", b"a"), (b"\xff", b"\0"), (b"", b"")]
 )
@@ -394,6 +398,7 @@ def test_method_without_an_access_rule_is_denied_even_to_the_admin(
     assert etcd.api.request("admin", "POST", "/v3/maintenance/status").status_code == 403
 
 
+@pytest.mark.system
 def test_each_method_is_allowed_for_exactly_its_callers(etcd: Etcd) -> None:
     streams = {call.name for call in METHODS.values() if call.is_streaming}
     for name, (request, allowed) in CALLERS.items():
@@ -425,6 +430,7 @@ DENIALS = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("path", PATHS)
 def test_gateway_denies_the_same_callers_with_etcds_messages(etcd: Etcd, path: str) -> None:
     name, streams = PATHS[path].name, PATHS[path].is_streaming

@@ -61,6 +61,7 @@ def node(tmp_path):
         yield FullNode(state)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "command",
     [
@@ -99,6 +100,7 @@ def test_new_data_is_rejected(node, command):
     assert "delete some keys" in node.error(command)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("pattern", [b"team/%d", b"/team/%d/a", b"%d"])
 def test_a_filler_with_expiring_keys_leaves_room_for_others(node, pattern):
     assert MIB / 5 < len(node.fill(pattern)) * 1000 < MIB / 4

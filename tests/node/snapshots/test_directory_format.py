@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from anchor.node.snapshots.receiving import IncomingSnapshot
 from tests.storage.builders import as_after_a_crash, opened
 from tests.storage.old_formats import bootstrap, each_protocol, stored_format
@@ -12,6 +14,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
+@pytest.mark.system
 @each_protocol
 def test_the_format_is_raised_when_the_transfer_begins(
     tmp_path: Path, protocol: int, expected: int
