@@ -5,6 +5,7 @@ import io
 import random
 from contextlib import closing
 from itertools import chain
+from tempfile import SpooledTemporaryFile
 
 import gevent
 import pytest
@@ -150,8 +151,12 @@ def test_stalled_readers_are_limited_and_then_dropped(node, service, monkeypatch
 
 @pytest.mark.usefixtures("tiny_runs")
 def test_failure_of_the_temporary_file_fails_only_the_snapshot(node, service, monkeypatch):
+    def in_missing_directory(max_bytes, **options):
+        assert options == {"dir": str(node._deps.directory.path)}
+        return SpooledTemporaryFile(max_bytes, dir=node._deps.directory.path / "missing")
+
     with monkeypatch.context() as patch:
-        patch.setattr(node._deps.directory, "path", node._deps.directory.path / "missing")
+        patch.setattr(external_sort, "SpooledTemporaryFile", in_missing_directory)
         with pytest.raises(EtcdError, match=r"cannot sort the keys .* `anchor.pyz snapshot save`"):
             save(service)
     assert not node._deps.directory.state.views
