@@ -27,6 +27,7 @@ from anchor.storage.rocksdb_files.tails import SECTOR_BYTES, Tail, find_tails
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
 from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, put, zero
 from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.scale import scaled
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -110,7 +111,7 @@ def test_a_hole_in_any_unsynced_page_is_discarded(crashed: Crashed, tmp_path: Pa
         crashed.assert_opens_with_entries_before(crashed.copy(tmp_path / "d", hole), hole[0])
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(scaled(5)))
 def test_several_holes_and_a_stale_mark(crashed: Crashed, tmp_path: Path, seed: int) -> None:
     """The log keeps exactly the entries before the first hole."""
     rng = random.Random(seed)

@@ -20,6 +20,7 @@ from tests.api.auth.secured_app import SecuredApp
 from tests.api.users import as_plain_node, plain_service
 from tests.etcd.compatibility.random_requests import KEYS, VALUES, RequestGenerator
 from tests.etcd.watch.memory_node import running_memory_node
+from tests.support.scale import scaled
 
 STALE, LINEARIZABLE = Consistency.STALE, Consistency.LINEARIZABLE
 
@@ -96,7 +97,7 @@ def test_a_serializable_transaction_catches_up_before_it_reports_a_future_revisi
 def test_the_result_is_that_of_the_state_machine(store):
     rng = random.Random(1)
     generator = RequestGenerator(rng)
-    for number in range(500):
+    for number in range(scaled(500)):
         store.put(rng.choice(KEYS), rng.choice(VALUES))
         store.delete(rng.choice(KEYS))
         if number % 20 == 0:
