@@ -1,6 +1,6 @@
 """Runs the tests on a machine that has only Python; ``.build/interpreters.py`` chooses which.
 
-``python3 -m tests``                runs the default tier with a tenth of the random examples
+``python3 -m tests``                runs the default tier with fewer examples and no costly tests
 ``python3 -m tests --default``      runs the default tier: no root, and only packages from PyPI
 ``python3 -m tests --quick``        checks lint, types, layers, documents and released names
 ``python3 -m tests --coverage``     requires full branch coverage of the pure packages
@@ -57,9 +57,7 @@ def main(arguments: "list[str]") -> int:
         switch_if_needed(["-m", "tests", *arguments])
         check_has_wheels(sys.platform)
         if not arguments:
-            scale = os.environ.setdefault("TEST_SCALE", str(REDUCED_SCALE))
-            print(f"tests: TEST_SCALE={scale} (1 runs all random examples)", flush=True)
-            return run_default_tier()
+            return run_short()
         if arguments == ["--environment"]:
             print(environment())
             return 0
@@ -104,6 +102,13 @@ def run_quick_checks(*arguments: str) -> int:
 def run_default_tier(*arguments: str) -> int:
     """Run the default tier in the small environment."""
     return run_in_parallel(environment(SMALL), _CORES + 1, "--tier=default", *arguments)
+
+
+def run_short() -> int:
+    """Run the default tier with fewer random examples, and without its costly tests."""
+    scale = os.environ.setdefault("TEST_SCALE", str(REDUCED_SCALE))
+    print(f"tests: a short run with TEST_SCALE={scale}; --default runs the whole tier", flush=True)
+    return run_default_tier("-m", "not costly")
 
 
 def run_tier(tier: str, extra_workers: int, *arguments: str) -> int:

@@ -13,7 +13,7 @@ from tests.admission.model import Node, Request, Sender
 both_apis = pytest.mark.parametrize("states_timeout", [True, False], ids=["grpc", "http"])
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 @pytest.mark.parametrize(("capacity", "load"), [(100, 3), (100, 30), (1000, 1.5), (1000, 3)])
 def test_an_overloaded_node_keeps_its_rate_refuses_in_time_and_recovers(
@@ -34,7 +34,7 @@ def test_an_overloaded_node_keeps_its_rate_refuses_in_time_and_recovers(
     assert node.policy.is_at_rest
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(("name", "heavy_flows"), [("light", 2000), ("heavy", 10)])
 def test_a_light_client_or_connection_is_served_during_an_overload(name, heavy_flows):
     light = Sender(name, rate=50, kind="get")
@@ -43,7 +43,7 @@ def test_a_light_client_or_connection_is_served_during_an_overload(name, heavy_f
     assert light.failed == 0
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 def test_a_crowd_of_equally_light_hosts_is_served_at_the_full_rate(states_timeout):
     node, hosts = Node(300), Sender(rate=900, states_timeout=states_timeout, flows=100_000)
@@ -55,7 +55,7 @@ def test_a_crowd_of_equally_light_hosts_is_served_at_the_full_rate(states_timeou
     assert (hosts.timed_out if states_timeout else hosts.refused) == 0
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_a_flood_with_two_unstated_timeouts_is_refused_by_the_longer_one():
     node = Node()
     senders = [Sender(rate=2000, timeout=each, states_timeout=False) for each in (1, 2)]
@@ -83,7 +83,7 @@ def test_a_burst_is_served_whole(states_timeout):
     assert burst.served == 10_000
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 def test_clients_that_wait_for_each_response_are_never_refused(states_timeout):
     node, crowd = Node(), Sender(timeout=5, states_timeout=states_timeout, repeats=True)
@@ -93,7 +93,7 @@ def test_clients_that_wait_for_each_response_are_never_refused(states_timeout):
     assert crowd.failed == 0
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 @pytest.mark.parametrize("timeout", [1, 5])
 def test_refusals_do_not_keep_an_overload_up(states_timeout, timeout):
@@ -108,7 +108,7 @@ def test_refusals_do_not_keep_an_overload_up(states_timeout, timeout):
     assert (workers.served > 1400, workers.failed) == (True, 0)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 def test_a_client_that_gives_up_costs_waiting_workers_nothing(states_timeout):
     node, workers = Node(), Sender(timeout=10, states_timeout=states_timeout, repeats=True)
@@ -120,7 +120,7 @@ def test_a_client_that_gives_up_costs_waiting_workers_nothing(states_timeout):
     assert (workers.served > 8000, workers.failed) == (True, 0)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 @pytest.mark.parametrize("rates", [(200, 80), (300, 200), (5, 600), (100, 900)], ids=str)
 @pytest.mark.parametrize(("fault", "seconds"), [("fsync", 15), ("is_leader_paused", 3)])
@@ -199,7 +199,7 @@ def test_distant_members_do_not_lower_the_rate():
     assert sender.failed == node.policy.queue.size == 0
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 @pytest.mark.parametrize(("latency", "fsync", "timeout"), [(0.4, 0, 1), (0.7, 0, 1), (0, 0.7, 3)])
 def test_an_idle_node_stops_refusing_after_an_overload(states_timeout, latency, fsync, timeout):
@@ -231,7 +231,7 @@ def test_a_slow_upload_does_not_count_as_a_wait_in_the_queue():
     assert admission.start_next(now) is ticket
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @both_apis
 @pytest.mark.parametrize("patient_rate", [0, 150])
 def test_an_idle_follower_protects_a_slow_leader(states_timeout, patient_rate):

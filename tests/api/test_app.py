@@ -96,7 +96,7 @@ def test_an_unknown_consistency_is_rejected(client: TestClient, store: NodeStore
     assert not store.calls
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE", "PATCH"])
 @pytest.mark.parametrize("leader", ["node1", None])
 def test_error_responses_include_the_node_state(

@@ -59,7 +59,7 @@ def import_lines(store: NodeStore, count: int, tail: str = "") -> Any:
     return client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON}).json
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("operation", ["request_range", "request_delete_range"])
 @pytest.mark.parametrize(
     ("user", "start", "status"),

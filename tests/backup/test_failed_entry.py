@@ -49,7 +49,7 @@ def append_removal(path, protocol_version, *later):
         directory.log.sync()
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_discarding_keeps_the_earlier_entries_and_the_original(path, monkeypatch):
     fail_at_entry_15(monkeypatch, KeyError("bug"))
     used = 20 * FIRST_LONG_REVISION
@@ -74,7 +74,7 @@ def test_discarding_keeps_the_earlier_entries_and_the_original(path, monkeypatch
     assert recover(examine(survivor.original_path), ALONE, "fixed").last_index == 24
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("discard_from", [0, 14, 16])
 def test_the_failed_entry_must_be_named(path, monkeypatch, discard_from):
     fail_at_entry_15(monkeypatch, RecursionError())

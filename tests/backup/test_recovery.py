@@ -120,7 +120,7 @@ def test_recovery_with_several_members_keeps_the_cluster_id_and_incarnations(
     assert after.configuration.members["node3"] == survivor.configuration.members["node3"]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_two_nodes_recovered_by_mistake_have_different_terms(tmp_path: Path) -> None:
     """Otherwise their logs could silently differ at the same index and term."""
     members = {name: ADDRESSES[name] for name in ("node1", "node3")}

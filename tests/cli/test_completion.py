@@ -40,7 +40,7 @@ def plan(*arguments):
     return parse_command_line(arguments, {}, "anchor")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("name", all_commands())
 def test_the_offered_flags_are_accepted_and_include_those_in_the_help(name):
     flags = all_commands()[name].flags

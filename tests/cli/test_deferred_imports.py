@@ -137,7 +137,7 @@ def supported_uses(tree):
                 yield from ast.walk(annotation)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("importer", DEFERRED)
 def test_deferred_names_are_used_only_in_ways_that_a_placeholder_supports(importer):
     module = importlib.import_module(importer)

@@ -136,7 +136,7 @@ def test_retry_prefers_a_discovered_leader_to_configured_followers(
         assert (second.methods, third.methods) == ([], ["PUT"])
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("responder", ["another cluster", "another member", "no node"])
 def test_discovered_endpoint_with_the_wrong_identity_is_not_used(
     responder: str, virtual_sleep: RecordedSleep

@@ -94,7 +94,7 @@ def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pool, "SILENCE_SECONDS", pool.SILENCE_SECONDS / 5)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.usefixtures("short_timeouts")
 @pytest.mark.parametrize("call", CALLS)
 def test_call_succeeds_after_two_broken_endpoints(broken_endpoints: list[str], call: str) -> None:

@@ -199,7 +199,7 @@ def test_commit_unknown_is_raised_only_at_the_deadline_and_abandons_the_session(
         assert node.sequences[-1][1] == "1"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "other",
     [NO_LEADER, problem(413, "value_too_large"), problem(507, "disk_full"), Reply(404, b"?")],

@@ -91,7 +91,7 @@ def _is_prose(node: ast.expr) -> bool:
     return isinstance(node, ast.Constant) and " " in str(node.value)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_no_module_states_an_effect_or_matches_a_message() -> None:
     found = []
     for path in (each for package in PACKAGES for each in (SOURCE / package).rglob("*.py")):

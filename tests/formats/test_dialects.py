@@ -211,7 +211,7 @@ def test_a_variable_is_expanded_or_kept(written, expanded, literal):
     assert keys_of(".env", text, kind="env-literal")["V"] == literal
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("text", "reason"),
     [

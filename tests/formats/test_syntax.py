@@ -35,7 +35,7 @@ def test_faulty_json_with_comments_is_rejected_at_its_line(text):
         keys_of("a.json", text, kind="json")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("start", ['{"a": "', '{\n"name": "x",\n"data": {"key": "'])
 def test_a_large_json_object_is_rejected_with_the_limit_of_documents(start):
     with pytest.raises(ImportFormatError, match="exceeds 8 MiB"):

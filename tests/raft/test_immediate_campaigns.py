@@ -44,7 +44,7 @@ def is_pre_vote(message: object) -> bool:
     return isinstance(message, RequestVote | RequestVoteResponse) and message.pre_vote
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("hops", [0, 1, 2])
 @pytest.mark.parametrize("behind", [(), ("n2",), ("n2", "n4")], ids=str)
 @pytest.mark.parametrize("survivors", [2, 3, 4], ids=["2 of 3", "3 of 5", "4 of 5"])

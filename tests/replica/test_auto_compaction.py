@@ -86,7 +86,7 @@ def test_all_members_compact_once_by_the_leaders_limits() -> None:
     assert leader.raft.last_log_index == last + 1
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_trimming_keeps_up_with_writers_that_never_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each round adds several times what one command removes, and no sweep helps."""
     for module in (history, auto_compaction):

@@ -338,7 +338,7 @@ def test_a_ca_with_a_damaged_name_signs_nothing(directory):
         assert_nothing_is_signed(directory, "the CA certificate is damaged.*restore ca.crt")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.filterwarnings("ignore")  # cryptography warns about some malformed fields
 def test_a_ca_with_any_damaged_byte_signs_nothing(directory):
     file = directory / CA_FILE

@@ -85,7 +85,7 @@ def test_a_ca_that_expires_first_is_reported(
     assert f"(commonName={expiring}) in {file} expires in 2 days" in warning.message
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("days", [2, -2])
 @pytest.mark.parametrize("old_first", [True, False])
 def test_cas_that_the_chain_does_not_need_are_ignored(

@@ -31,7 +31,7 @@ def files(ca, peer=None, server=None, client_ca=None, rules=LISTED):
     return CredentialFiles(peer.file, peer.key, ca.file, None, client_port, rules)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("rules", "expected"),
     [
@@ -105,7 +105,7 @@ def test_every_file_is_reloaded(ca, tmp_path):
         assert credentials.current is not before
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("port", ["peer", "server"])
 def test_the_expiry_warning_names_the_file_of_either_port(ca, port):
     short = ca.issue("cp1", BOTH, days=3)

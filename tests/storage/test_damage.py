@@ -111,7 +111,7 @@ def test_flipped_byte_is_rejected_or_harmless(
     target.survives(tmp_path / "w", damaged, bytes(content))
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("pattern", ["*.sst", "raft.db/MANIFEST-*", "CURRENT", "synced"])
 def test_missing_or_empty_file_prevents_the_start(
     target: Target, tmp_path: Path, pattern: str

@@ -155,7 +155,7 @@ def test_newer_format_is_rejected(path: Path) -> None:
     assert "use the version that wrote it" in open_error(path, UnsupportedFormatError)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("identity", [b"", b"{}", b"[1]", b"\xff", b'{"format":"x"}'])
 def test_malformed_identity_is_rejected(path: Path, identity: bytes) -> None:
     with opened(path) as directory:
@@ -223,7 +223,7 @@ class PowerCutError(Exception):
     """Simulates a power cut."""
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("step", range(7))
 def test_creation_interrupted_after_any_step_starts_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: int
@@ -314,7 +314,7 @@ def test_gap_in_the_log_is_rejected(path: Path, index: int, expected: str) -> No
     assert f"{path}/raft.db: {expected}" in open_error(path, CorruptionError)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("key", "record", "expected"),
     [

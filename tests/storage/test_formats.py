@@ -67,7 +67,7 @@ def test_later_changes_of_the_identity_keep_the_format(tmp_path: Path) -> None:
     assert (identity.cluster_id, identity.format_version) == ("c", 2)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @each_protocol
 def test_installing_a_snapshot_raises_the_format(
     tmp_path: Path, protocol: int, expected: int
@@ -81,7 +81,7 @@ def test_installing_a_snapshot_raises_the_format(
     assert stored_format(tmp_path / "d") == expected
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @each_protocol
 def test_a_restored_directory_has_the_format_of_the_backup(
     tmp_path: Path, protocol: int, expected: int

@@ -323,7 +323,7 @@ def applied(directory: DataDirectory, size_bytes: int) -> None:
     machine.apply(directory.log.entries(machine.applied_index + 1, index, 1 << 30))
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("database", ["raft.db", "state/00000001"])
 @pytest.mark.parametrize("lost_sector", [0, 1])
 def test_a_torn_manifest_edit_and_a_half_written_table_are_discarded(

@@ -211,7 +211,7 @@ COMMAND_EXAMPLES = {
 }
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("name", COMMANDS)
 def test_command_does_what_the_help_page_says(name: str) -> None:
     typed, message = COMMAND_EXAMPLES[name]
@@ -253,13 +253,13 @@ def test_read_only_blocks_every_changing_key_and_command() -> None:
     assert not store.membership_calls
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("title", TITLES)
 def test_the_title_of_each_screen_is_a_command_that_opens_it(title: str) -> None:
     assert title in FakeDashboard().type(f":{title.lower()}", "enter").marked()[0]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("key", "value", "typed", "warning"),
     [
@@ -287,7 +287,7 @@ def test_the_field_keeps_the_line_ending_and_asks_before_it_discards_a_change() 
     assert dashboard.store.entries[b"a"].value == b"port=8080\r\n"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("value", [b"a\nb", b"a\tb", b"a\rb", b"\xff"])
 @pytest.mark.parametrize("is_read_only", [False, True])
 def test_other_values_than_a_printable_line_open_the_users_editor(value, is_read_only) -> None:
@@ -381,7 +381,7 @@ def test_arrow_keys_recall_earlier_commands() -> None:
     assert dashboard.type("", "down").text().endswith(":get b")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("typed", "message"),
     [

@@ -45,7 +45,7 @@ def test_output(rendered, source, expected):
     assert rendered(source) == expected
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("source", "reason"),
     [

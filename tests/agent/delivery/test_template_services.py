@@ -78,7 +78,7 @@ def test_no_value_adds_a_line(rendered, capsys):
     assert len(capsys.readouterr().err.splitlines()) == 3
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("expression", "meta"),
     [

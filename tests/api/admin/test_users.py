@@ -131,7 +131,7 @@ def test_the_last_administrator_cannot_be_removed(app: SecuredApp) -> None:
     assert as_admin(app, "DELETE", f"/tokens/{own_token_id}").status_code == 200
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("path", "content", "detail"),
     [

@@ -124,7 +124,7 @@ def test_the_counts_of_many_keys_are_written_in_small_batches(records):
     assert len(records()) == 220
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("ttl_days", "days_left", "count"),
     [(90, 8, 0), (90, 6, 1), (90, -1, 1), (90, -8, 0), (7, 6, 0), (7, 1, 1), (1, 0.1, 0)],

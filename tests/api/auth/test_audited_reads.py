@@ -152,7 +152,7 @@ def test_every_route_method_and_read_is_classified(store):
     assert missing == {"may_read", "may_read_range", "authorize_reads"}  # They only authorize.
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_exactly_the_requests_that_read_are_recorded(app, user, caplog):
     """Another test ensures that ``TABLE`` has every route."""
     for method, path, body, headers, _ in TABLE:
@@ -178,7 +178,7 @@ def test_denied_and_hidden_keys_are_not_recorded_as_read(store, caplog):
     app.authorizer.audit.flush()
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(("name", "message", "expected"), CALLS)
 def test_grpc_calls(app, user, caplog, name, message, expected):
     with grpc_client(app.authorized_store) as client:
@@ -187,7 +187,7 @@ def test_grpc_calls(app, user, caplog, name, message, expected):
     assert expected in found if expected else not found
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("user", ["admin"])
 @pytest.mark.parametrize(("name", "message", "expected"), [c for c in CALLS if c[0] in JSON_PATHS])
 def test_gateway_calls(app, user, caplog, name, message, expected):

@@ -149,7 +149,7 @@ def test_the_wrappers_inherit_nothing_and_cover_every_read(app: SecuredApp) -> N
     assert public(dir(store.reads)) == public(dir(Reads)) - ONLY_FOR_THE_NODE
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("name", KEY_OPERATIONS)
 def test_every_key_operation_is_denied_without_permission(app: SecuredApp, name: str) -> None:
     before = app.store.content()
@@ -161,7 +161,7 @@ def test_every_key_operation_is_denied_without_permission(app: SecuredApp, name:
     KEY_OPERATIONS[name](app.authorized_store)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "request_", [Read(KEY, NEWEST, 1.0), Write(encode_put(KEY, b"x"), KEY, 1.0)]
 )

@@ -126,7 +126,7 @@ IN_SESSION: dict[str, Callable[[TwoApiApp, str, str], Response]] = {
 }
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("how", IN_SESSION)
 def test_only_the_owner_or_an_admin_may_use_a_session(app: TwoApiApp, how: str) -> None:
     """Knowing its id and having the same key permissions is not enough."""
@@ -160,7 +160,7 @@ CALLS: dict[str, Callable[[int], object]] = {
 }
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("name", CALLS)
 @pytest.mark.parametrize("chosen", [0, 7, -7])
 def test_only_the_owner_or_an_admin_may_use_a_lease(app: TwoApiApp, name: str, chosen: int) -> None:
@@ -236,7 +236,7 @@ def test_users_list_their_own_leases_and_unowned_ones_whose_keys_they_may_read(
 # ----------------------------------------------------------------- the keys of a session
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("name", [*CALLS, "keepalive"])
 @pytest.mark.parametrize("key", [b"admins", b"app0", b"own", b"secret/x"])
 def test_an_owner_needs_write_permission_on_all_keys_of_its_lease(
@@ -253,7 +253,7 @@ def test_an_owner_needs_write_permission_on_all_keys_of_its_lease(
     assert not app.is_denied("writer", name, lease)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("how", IN_SESSION)
 def test_an_owner_cannot_use_its_session_after_losing_permission_on_a_key(
     app: TwoApiApp, how: str
@@ -322,7 +322,7 @@ def test_a_lagging_node_sees_all_keys_before_it_revokes_a_lease(app: TwoApiApp) 
 # ----------------------------------------------------------------- a reused user name
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("how", IN_SESSION)
 def test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one(
     app: TwoApiApp, how: str
@@ -458,7 +458,7 @@ def test_a_request_cannot_use_a_lease_that_takes_its_number_after_the_check(app:
     assert not free
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ["put", "lease_revoke", "keepalive"])
 @pytest.mark.parametrize("now", ["writer", "other"])
 def test_a_lagging_node_checks_the_current_owner_of_a_reused_number(
@@ -526,7 +526,7 @@ def is_replay(response: Response) -> bool:
     return response.headers.get("x-replayed") == "true"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("how", BY_KEY)
 def test_an_idempotency_key_is_scoped_to_its_user(app: TwoApiApp, how: str) -> None:
     send = BY_KEY[how]
@@ -539,7 +539,7 @@ def test_an_idempotency_key_is_scoped_to_its_user(app: TwoApiApp, how: str) -> N
     assert app.store.values[b"own/k"].version == 4
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("how", BY_KEY)
 def test_a_new_user_does_not_inherit_the_idempotency_keys_of_a_deleted_one(
     app: TwoApiApp, how: str
@@ -550,7 +550,7 @@ def test_a_new_user_does_not_inherit_the_idempotency_keys_of_a_deleted_one(
         app.recreate("writer")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("how", BY_KEY)
 @pytest.mark.parametrize("becomes_secure", [True, False])
 def test_a_retry_is_recognized_across_a_change_of_permissive_mode(

@@ -121,7 +121,7 @@ def test_the_caller_table_covers_every_route(app: SecuredApp) -> None:
     assert untested == {("/watch", "GET"), ("/locks/wait", "GET")}  # streams, tested with HEAD
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(("method", "path", "body", "headers", "allowed"), TABLE)
 def test_each_route_admits_exactly_its_callers(
     store: NodeStore,
@@ -227,7 +227,7 @@ def test_a_write_only_user_does_not_learn_whether_a_key_existed(app: SecuredApp)
         assert app.authorized_store.reads.get_first(b"app/none") is None
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "transaction",
     [

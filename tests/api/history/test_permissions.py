@@ -35,7 +35,7 @@ def all_pages(app, user, target):
     return pages
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("target", TARGETS)
 def test_no_page_or_cursor_depends_on_the_keys_that_are_hidden(store, target):
     target += "&readable=true&limit=1"

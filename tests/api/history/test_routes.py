@@ -92,7 +92,7 @@ def test_a_change_has_its_time_author_and_optionally_both_values(served):
     assert "value" not in binary
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("query", "revisions"),
     [
@@ -234,7 +234,7 @@ def test_a_cluster_without_revisions_says_so(store, target):
     assert problem(served.get(target)) == (503, "upgrade_in_progress")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("target", "detail"),
     [

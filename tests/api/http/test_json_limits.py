@@ -41,7 +41,7 @@ _JSON = st.recursive(
 )
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("body", BODIES)
 @pytest.mark.parametrize("parser", PARSERS)
 def test_json_over_a_limit_is_rejected_cheaply(parser: str, body: str) -> None:

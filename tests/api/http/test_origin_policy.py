@@ -71,7 +71,7 @@ def node(store: NodeStore) -> TestClient:
     return TestClient(create_app(as_plain_node(store), origin_policy=origin_policy))
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("method", "path", "host", "headers", "status"),
     [
@@ -124,7 +124,7 @@ def test_cross_site_requests_are_rejected_without_effect(
         assert "access-control-allow-origin" not in response.headers
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("host", "status"),
     [

@@ -211,7 +211,7 @@ def test_lines_are_batched_into_entries_of_bounded_size(
     assert counts == [ENTRY_LINES, ENTRY_LINES, 1, 1, 1]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("bad", "code", "detail"),
     [
@@ -260,7 +260,7 @@ def test_an_import_stops_at_the_first_invalid_line_and_names_it(
     assert set(store.values) == {b"1", b"2"}
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(("error", "unknown"), [(NoLeader, 0), (CommitUnknown, ENTRY_LINES)])
 def test_a_failed_commit_reports_the_applied_and_the_uncertain_lines(
     client: TestClient, store: NodeStore, error: type[NodeError], unknown: int

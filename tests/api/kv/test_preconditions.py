@@ -257,7 +257,7 @@ def test_a_rejected_request_does_not_consume_its_sequence(client: TestClient, se
 # --------------------------------------------------------------------------- idempotency keys
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("method", WRITES)
 @pytest.mark.parametrize("key", ["a", "!~", "k" * 255, '"8e03978e-40d5"', "a;b"])
 def test_a_retry_with_an_idempotency_key_gets_the_first_response(

@@ -62,7 +62,7 @@ def test_a_key_is_read_at_an_earlier_revision(client: TestClient) -> None:
     assert lines.headers["x-revision"] == "2"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("query", "status", "code"),
     [
@@ -131,7 +131,7 @@ def test_since_reports_changes_made_before_the_request(client: TestClient) -> No
     assert request(client, "GET", "/kv/k?wait=30s&since=6").content == b"x"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("known", [True, False])
 @pytest.mark.parametrize("happens", ["made", "changed", "deleted", "others change", "the end"])
 def test_a_long_poll_returns_when_its_key_is_created_changed_or_deleted(

@@ -46,7 +46,7 @@ def test_each_instance_has_one_state_whatever_lies_between_its_keys(app):
     assert len(app.request("admin", "GET", "/services").json) == 1
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("prefixes", "states"),
     [
@@ -66,7 +66,7 @@ def test_unreadable_keys_reveal_no_name_and_cause_no_wrong_state(app, prefixes, 
     assert listed(app, "some") == counted(app, "some") == [("web", state) for state in states]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_a_long_list_has_each_instance_once(app):
     expected = sorted((f"s{n}", STATES[n % 5 % 4]) for n in range(600))
     keys = (item for name, state in expected for item in keys_of(name, "a:1", state).items())

@@ -122,7 +122,7 @@ def test_a_node_that_cannot_read_gives_an_error_and_no_list(app, monkeypatch):
     assert app.request("admin", "GET", "/services").status_code >= 500
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("is_suspended", [False, True])
 def test_a_long_list_is_streamed_from_one_revision(app, monkeypatch, is_suspended):
     names = [f"{service}/{n:04}" for service in ("db", "web") for n in range(1000)]

@@ -56,7 +56,7 @@ def test_only_one_transaction_creates_a_key(client: TestClient, store: NodeStore
     assert store.values[b"lock"].mod_revision == store.values[b"owner"].mod_revision == 2
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("condition", "holds"),
     [

@@ -92,7 +92,7 @@ def test_node_in_doubt_takes_no_backup_until_it_may_record_the_gap(world):
     assert (archiver.status()["waiting_for"], value_at(world)) == (None, b"new")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("backup_seconds", [0, 30])
 def test_node_in_doubt_joins_the_timeline_that_a_peer_has_started(world, backup_seconds):
     cluster = rolled_back(world, 3)

@@ -151,7 +151,7 @@ def test_another_node_closes_the_gap_of_one_that_died(tmp_path):
         assert is_healthy(third)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("writes", [False, True], ids=["idle", "busy"])
 @pytest.mark.parametrize("pattern", ["*", "segments", "anchor-*"])
 def test_removed_objects_are_noticed(one, pattern, writes):
@@ -184,7 +184,7 @@ def test_location_that_was_replaced_by_an_older_copy_is_refilled(one):
     assert node.warnings == []
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("expired", ["anchor- segments/", "segments/", "anchor- gaps/ segments/"])
 def test_retention_and_lifecycle_rules_are_not_mistaken_for_a_loss(one, expired):
     (node,) = one.members

@@ -54,7 +54,7 @@ def as_release_0_4(world):
         path.write_text(json.dumps(fields))
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
 def test_clone_and_original_each_read_their_own_history(world, skew_seconds):
     put(original := world.bootstrap(1), b"common", seconds=20)
@@ -77,7 +77,7 @@ def test_revision_that_only_the_clone_has_is_not_written_into_the_original(world
     assert value_at(world, Target(2), own_cluster=own_timeline(clone)) == b"common"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("size", [1, 3])
 def test_idle_original_and_its_clone_keep_one_timeline_each(world, size):
     put(original := world.bootstrap(size), b"original", seconds=20)
@@ -122,7 +122,7 @@ def test_clone_remains_a_question_after_both_have_stopped(world):
     assert offered(world) == [b"original", b"clone", b"rolled back"]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
 def test_second_rollback_is_the_latest_whatever_its_clock(world, skew_seconds):
     cluster = rolled_back(world, b"first", b"second")
@@ -137,7 +137,7 @@ def test_second_rollback_is_the_latest_whatever_its_clock(world, skew_seconds):
     assert (offered(world)[-1] if skew_seconds else value_at(world)) == b"third"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("is_beside", [False, True])
 @pytest.mark.parametrize("skew_seconds", SKEWS_SECONDS)
 def test_restored_cluster_replaces_a_stopped_parent_whatever_its_clock(

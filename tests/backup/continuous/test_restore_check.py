@@ -103,7 +103,7 @@ DAMAGE = {
 }
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @encrypted
 @pytest.mark.parametrize("damage", DAMAGE)
 @pytest.mark.parametrize("position", [0, 2], ids=["backup", "segment"])

@@ -232,7 +232,7 @@ def role_server(mock_s3, monkeypatch, tmp_path):
     assert not mock_s3.objects
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "variable", ["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]
 )

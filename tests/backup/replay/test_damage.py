@@ -52,7 +52,7 @@ def revisions_of(report):
     return [(each.first.revision, each.last.revision) for each in report.periods]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("problem", DAMAGE)
 def test_restore_refuses_before_writing_and_names_the_latest_point(old, tmp_path, problem):
     DAMAGE[problem](old.fill(range(2, 8))[1])
@@ -67,7 +67,7 @@ def test_restore_refuses_before_writing_and_names_the_latest_point(old, tmp_path
     assert [problem in each for each in report.problems] == [True]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("problem", DAMAGE)
 def test_an_overlapping_segment_replaces_a_damaged_one(old, path, problem):
     old.fill((2, 3))

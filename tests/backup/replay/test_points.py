@@ -180,7 +180,7 @@ def test_cluster_whose_older_backups_have_expired_remains_a_candidate(old, path)
             value_at(path, target)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("continuous", [True, False])
 @pytest.mark.parametrize(("seconds", "node_id"), [(-9, "new"), (1, "old"), (100, "new")])
 def test_empty_cluster_of_a_node_that_has_joined_is_ignored(

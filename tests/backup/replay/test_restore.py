@@ -68,7 +68,7 @@ def test_long_revisions_of_another_cluster_count_unless_it_is_older(old, path, r
     assert (restore.bump.by_clock < 10**14) == is_older
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("revoked_in", ["segment", "gap", "before a backup", "successor"])
 def test_tokens_that_were_revoked_later_stay_revoked(old, restore, revoked_in):
     old.set_access(user_ann=b"{}", token_01=b"{}", token_02=b"{}")
@@ -90,7 +90,7 @@ def test_tokens_that_were_revoked_later_stay_revoked(old, restore, revoked_in):
     assert not [each for each in restore.warnings if "token" in each]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("case", ["gap", "retention", "unrelated"])
 def test_revocations_count_that_only_the_backups_of_a_successor_show(old, restore, case):
     old.set_access(token_01=b"{}", token_02=b"{}")

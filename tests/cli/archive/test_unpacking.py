@@ -30,7 +30,7 @@ def read(tmp_path, packed, identity=None):
         return stream.read()
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("pack", [gzip.compress, zipped])
 def test_content_is_read_from_a_file_from_s3_and_when_encrypted(tmp_path, mock_s3, pack):
     assert read(tmp_path, pack(CONTENT)) == CONTENT

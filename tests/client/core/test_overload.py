@@ -185,7 +185,7 @@ def test_a_registration_renews_while_another_is_rejected(world, ttl):
     assert len(world.requests) < 60 * (2 + 9 / ttl)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_a_fleet_spreads_its_renewals_and_registers_again_after_a_restart(world):
     hosts, served = 250, Counter()
 

@@ -84,7 +84,7 @@ def etcd(request) -> Iterator[Etcd]:
     current_caller.set(NO_CALLER)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_login_has_the_roles_permissions_until_the_password_changes(etcd: Etcd) -> None:
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", password=SECRET))
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="app"))
@@ -116,7 +116,7 @@ def hashed(password: str) -> dict[str, str]:
     return {"hashedPassword": b64encode(password_hash).decode()}
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_setting_the_same_password_keeps_the_logins(etcd: Etcd) -> None:
     plain, by_hash = {"password": SECRET}, hashed(SECRET)
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann"))
@@ -131,7 +131,7 @@ def test_setting_the_same_password_keeps_the_logins(etcd: Etcd) -> None:
         assert etcd.api.authorizer.access.caller(token.encode()).name == "ann"
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_a_password_that_differs_only_where_bcrypt_ignores_it_is_new(etcd: Etcd) -> None:
     old = "x" * 72
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", **hashed(old)))
@@ -186,7 +186,7 @@ REVEALING_WRITES = {
 }
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("what", REVEALING_WRITES)
 def test_write_only_user_cannot_learn_existing_state(etcd: Etcd, what: str) -> None:
     request = REVEALING_WRITES[what]
@@ -199,7 +199,7 @@ def test_write_only_user_cannot_learn_existing_state(etcd: Etcd, what: str) -> N
     etcd.call("sender", "put", pb.PutRequest(key=b"app/k", value=b"new"))
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(("name", "password"), [("ann", "wrong"), ("bob", "secret"), ("ann", "")])
 def test_wrong_password_and_unknown_user_get_the_same_error(
     etcd: Etcd, name: str, password: str
@@ -215,7 +215,7 @@ def test_own_api_token_works_as_a_password(etcd: Etcd) -> None:
         etcd.log_in("writer", "reader")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("key", "range_end"), [(b"a", b"c"), (b"a", b"\0"), (b"a", b"a"), (b"\xff", b"\0"), (b"", b"")]
 )
@@ -231,7 +231,7 @@ def test_permission_for_an_arbitrary_range_is_rejected(
     assert raised.value.code is Code.INVALID_ARGUMENT
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_permission_that_no_log_entry_holds_is_rejected(etcd: Etcd) -> None:
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="r"))
     grant = pb.AuthRoleGrantPermissionRequest(name="r", perm=pb.Permission(key=b"\1" * 400_000))
@@ -329,7 +329,7 @@ def test_what_an_older_member_would_ignore_needs_protocol_6(name, message) -> No
             getattr(service, name)(message)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_password_hashes_are_salted_and_verifiable() -> None:
     password_hash = hash_password("secret")
     assert verify_password("secret", password_hash)
@@ -398,7 +398,7 @@ def test_method_without_an_access_rule_is_denied_even_to_the_admin(
     assert etcd.api.request("admin", "POST", "/v3/maintenance/status").status_code == 403
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_each_method_is_allowed_for_exactly_its_callers(etcd: Etcd) -> None:
     streams = {call.name for call in METHODS.values() if call.is_streaming}
     for name, (request, allowed) in CALLERS.items():
@@ -430,7 +430,7 @@ DENIALS = {
 }
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("path", PATHS)
 def test_gateway_denies_the_same_callers_with_etcds_messages(etcd: Etcd, path: str) -> None:
     name, streams = PATHS[path].name, PATHS[path].is_streaming

@@ -63,7 +63,7 @@ def test_key_size_limit_is_that_of_the_http_api(service: BufferingService, node:
     assert node.state.revision == revision
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("later_puts", [0, 1, MAX_CHANGES + 1])
 def test_large_range_is_read_at_one_revision_despite_concurrent_writes(
     service: BufferingService, node: Node, monkeypatch: pytest.MonkeyPatch, later_puts: int

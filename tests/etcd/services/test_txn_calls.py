@@ -198,7 +198,7 @@ def test_kubernetes_writes_with_long_keys_need_no_greenlet(secured):
     assert secured.greenlets == 0
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("value_bytes", [1, 100, 2048, 12_000])
 def test_updates_get_the_responses_of_the_ordinary_handler(tmp_path, value_bytes):
     with running_node(tmp_path / "1") as first, running_node(tmp_path / "2") as second:

@@ -198,7 +198,7 @@ def test_node_stops_during_a_snapshot(tmp_path):
     assert raised.value.code is Code.UNAVAILABLE
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("count", [*range(40), 500])
 def test_trees_of_any_depth_are_readable_and_have_no_branch_with_one_child(
     count, opened, monkeypatch

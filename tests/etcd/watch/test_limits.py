@@ -68,7 +68,7 @@ def test_a_stream_has_a_limit_and_the_node_keeps_a_reserve(node, service, monkey
     assert service.use().used == service.stream_use().used == 0
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_the_cleanup_of_a_large_stream_yields_and_survives_changes(node, service, monkeypatch):
     with open_watch_stream(service) as client:
         create(node, client, 300)

@@ -92,7 +92,7 @@ def test_start_revision_is_inclusive_in_the_past_and_the_future(
         }
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("key", "range_end", "expected"),
     [

@@ -104,7 +104,7 @@ def test_the_version_of_a_key_is_no_abort_reason(member: Member) -> None:
         assert (result.version, result.abort_reason) == (version, None)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "operation",
     [

@@ -37,7 +37,7 @@ def test_checked_commands_are_reused_and_then_released() -> None:
     assert not batches._checked.entries
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("suffix", [clock_suffix(7), _payload(1)], ids=["clock", "commands"])
 def test_a_check_does_not_change_how_any_payload_is_decoded(suffix: bytes) -> None:
     payload = _payload()

@@ -36,7 +36,7 @@ def _layouts(request, monkeypatch) -> None:
     monkeypatch.setattr(updates, "_caches_layout", lambda: request.param)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("key", [b"k", b"\n" * 10, b"k" * MAX_UPDATE_KEY_BYTES])
 def test_updates_are_encoded_and_decoded_as_by_protobuf(key: bytes) -> None:
     sizes = [*range(1, 130), *range(16_230, 16_390, 3)]
@@ -73,7 +73,7 @@ def test_commands_keep_their_order_around_updates() -> None:
     assert [*map(plain_update_key, commands)] == [None, None, b"k", None, b"k", None, b"k"]
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("reads", [False, True])
 @pytest.mark.parametrize("lifetime", [None, Lifetime(0, SESSION), Lifetime(1000)])
 def test_corrupt_updates_are_treated_as_by_protobuf(lifetime, reads, monkeypatch) -> None:

@@ -101,7 +101,7 @@ def restart(history):
     return store, StateMachine(store)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("key_range", [single_key_range(b"app/a"), prefix_range(b"app/")])
 def test_a_quiet_range_costs_the_same_in_a_long_history(key_range):
     reads = []
@@ -117,7 +117,7 @@ def test_a_quiet_range_costs_the_same_in_a_long_history(key_range):
     assert reads[0] == reads[1] < 200
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_a_busy_range_reads_each_record_about_once():
     history = History()
     for number in range(3000):

@@ -76,7 +76,7 @@ def test_the_pages_of_a_diff_share_one_pass(locked, old, new, keys, monkeypatch)
     assert store.reads < 1.5 * (new - old)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_a_diff_ends_even_if_another_node_serves_each_page(locked):
     found = diff_in_short_pages(locked.view(), DifferencesQuery(ALL, 2, 3 + 2 * LOCKS), WindowCache)
     assert [key for page in found for key in page] == [b"setting"]

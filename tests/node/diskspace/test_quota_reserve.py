@@ -61,7 +61,7 @@ def node(tmp_path):
         yield FullNode(state)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "command",
     [
@@ -100,7 +100,7 @@ def test_new_data_is_rejected(node, command):
     assert "delete some keys" in node.error(command)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("pattern", [b"team/%d", b"/team/%d/a", b"%d"])
 def test_a_filler_with_expiring_keys_leaves_room_for_others(node, pattern):
     assert MIB / 5 < len(node.fill(pattern)) * 1000 < MIB / 4
@@ -130,7 +130,7 @@ def test_growth_in_small_steps_adds_up(node):
     assert noise_bytes == 300_000
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_a_charge_lasts_as_long_as_its_key(node):
     writes = node.fill(b"team/a%d")
     node.apply(*writes)
@@ -140,7 +140,7 @@ def test_a_charge_lasts_as_long_as_its_key(node):
     assert len(node.fill(b"team/b%d")) == len(writes)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 def test_locks_with_ever_new_keys_do_not_use_up_the_reserve(node):
     for number in range(2000):
         lock = expiring(b"locks/%d" % number)

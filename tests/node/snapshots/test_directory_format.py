@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @each_protocol
 def test_the_format_is_raised_when_the_transfer_begins(
     tmp_path: Path, protocol: int, expected: int

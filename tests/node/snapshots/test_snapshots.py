@@ -62,7 +62,7 @@ def drop_twice(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
         assert member.directory.log.has_reclaimable_entries() == is_postponed
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("cause", ["writes end", "low space", "many tables", "compaction"])
 def test_dropped_entries_wait_for_the_next_ones_only_while_that_pays(
     member: Member, monkeypatch: pytest.MonkeyPatch, cause: str

@@ -383,7 +383,7 @@ def snapshot_of_damaged_state(leader: Leader, pattern: str) -> None:
     leader.snapshots.take().release()
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("is_copying", [False, True])
 @pytest.mark.parametrize("pattern", ["*.sst", "*.blob"])
 def test_damage_from_before_the_snapshot_stops_only_the_leader(

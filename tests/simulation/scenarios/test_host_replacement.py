@@ -143,7 +143,7 @@ def test_replacing_every_host_keeps_the_quorum(size, order, seed):
         write(scenario, new[0], "replaced")
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @SIZES
 @pytest.mark.parametrize("fault", ["restart", "partition"])
 def test_briefly_absent_voter_is_not_replaced(size, fault):

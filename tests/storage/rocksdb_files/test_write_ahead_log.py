@@ -102,7 +102,7 @@ def test_flipped_byte_is_rejected_anywhere(target: Target) -> None:
         assert target.rejects(flipped(target.content, position, 0xFF))
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("mask", [0x01, 0x10, 0x80])
 @pytest.mark.parametrize("byte", [4, 5, 6], ids=["length low", "length high", "type"])
 def test_flipped_bit_in_a_header_is_rejected(target: Target, byte: int, mask: int) -> None:

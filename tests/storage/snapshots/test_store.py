@@ -276,7 +276,7 @@ def rewrite_manifest(path: Path, **changes: object) -> None:
     path.write_text(json.dumps(fields))
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ["../../lock", "", ".", "..", "/etc/passwd", "a\0b", 5])
 def test_manifest_with_a_path_as_a_file_name_is_rejected(
     source: Snapshot, tmp_path: Path, name: object
@@ -314,7 +314,7 @@ def test_newer_snapshot_format_is_rejected(source: Snapshot, tmp_path: Path) -> 
             directory.snapshots.all()
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("changes", "kind"),
     [

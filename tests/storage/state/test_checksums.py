@@ -36,7 +36,7 @@ def test_a_sound_state_passes_and_is_unchanged(checkpoint):
     assert before == {path: path.read_bytes() for path in before}
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("pattern", ["*.sst", "*.blob", "MANIFEST-*"])
 def test_a_flipped_bit_is_found(checkpoint, pattern):
     path = min(checkpoint.glob(pattern))

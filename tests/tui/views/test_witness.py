@@ -14,7 +14,7 @@ def pair(leader_id="node1", down=(), count=2, **fields):
     return clusters.view_model(leader_id, lags, dict.fromkeys(down, 9.0), witness=witness)
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("situation", "texts"),
     [

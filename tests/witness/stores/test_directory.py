@@ -108,7 +108,7 @@ def test_a_frozen_writer_blocks_nobody_and_its_late_swap_fails(tmp_path, swaps):
     assert outcomes == {False, True}
 
 
-@pytest.mark.system
+@pytest.mark.costly
 @pytest.mark.parametrize("cleanups", [(), (0,), (1,), (2, 0)])
 def test_a_late_swap_fails_whichever_cleanups_have_run(tmp_path, monkeypatch, cleanups):
     def overtake(theirs):
