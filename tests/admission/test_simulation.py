@@ -38,10 +38,11 @@ class Scenario:
         return Sender(choice("aab"), rate, choice(timeouts), **kind)
 
     def is_hidden(self, sender):
-        """Return whether a sender's requests look the same as far more frequent ones."""
+        """Return whether a sender's requests share a flow with far more frequent ones."""
         return not (sender.states_timeout or sender.repeats) and any(
-            each.name == sender.name and not each.states_timeout and each.rate > 5 * sender.rate
+            each.rate / each.flows > 5 * sender.rate / sender.flows
             for each in (self.hasty, *self.bursts)
+            if each.name == sender.name and not each.states_timeout
         )
 
     def run_faults(self):
