@@ -20,9 +20,10 @@ pytestmark = [pytest.mark.extended, pytest.mark.long, pytest.mark.timeout(2400)]
 @pytest.fixture(scope="module")
 def server(tmp_path_factory, pyz):
     files = tmp_path_factory.mktemp("files")
-    (files / "tests").mkdir()
     for module in nfs_hosts, waiting:
-        shutil.copy(module.__file__, files / "tests")
+        package = files / module.__package__.replace(".", "/")
+        package.mkdir(parents=True)
+        shutil.copy(module.__file__, package)
     unpack = [PYTHON, shutil.copy(pyz, files / "anchor.pyz"), "--version"]  # slow in the guest
     subprocess.run(unpack, env=os.environ | {"SHIV_ROOT": f"{files}/unpacked"}, check=True)
     with guest.booted(tmp_path_factory.mktemp("guest"), files) as machine:
@@ -33,7 +34,7 @@ def server(tmp_path_factory, pyz):
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_neither_a_failover_nor_the_archive_waits_for_a_dead_host(server, role):
     try:
-        output = server.run(f"cd /opt; python3 -m tests.nfs_hosts {role}")
+        output = server.run(f"cd /opt; python3 -m {nfs_hosts.__name__} {role}")
     except AssertionError as error:
         error.add_note(server.run("journalctl --lines=100"))
         raise
