@@ -4,8 +4,6 @@ The default is 1. Only ``python3 -m tests`` without arguments lowers it, so a te
 tier must also pass at ``REDUCED_SCALE``.
 """
 
-from __future__ import annotations
-
 import os
 
 REDUCED_SCALE = 0.1

@@ -4,7 +4,7 @@ These tests run in a separate pytest process, so that code with greenlets is nev
 3.11 can spin forever if it is tracing while greenlet cleans up a finished thread.
 """
 
-from functools import cache
+from functools import lru_cache
 from pathlib import Path
 
 PURE_PACKAGES = ("raft", "fsm")
@@ -12,7 +12,7 @@ _UNTRACED = {"test_simulation.py"}  # random runs, which tracing makes three tim
 _TESTS = Path(__file__).parents[2]
 
 
-@cache
+@lru_cache(maxsize=1)  # a file's tests are collected together
 def is_traced(path: Path) -> bool:
     """Return whether a file's tests, except those that use Hypothesis, run under coverage."""
     return (
