@@ -97,7 +97,7 @@ def test_no_app_starts_whose_fast_path_would_skip_a_requirement(app, monkeypatch
 def test_other_commands_require_an_administrator(app: SecuredApp) -> None:
     """Permission for all keys is not enough."""
     user_commands = {Write, Transaction, OpenSession, KeepAlive, CloseSession}
-    others = (Compact(1), BumpRevision(1), SetAccess(0, ()))
+    others = (Compact(1), SetAccess(0, ()), BumpRevision(1))
     assert user_commands | {type(each) for each in others} == set(get_args(Command))
     app.grant("writer", Permissions((ALL_KEYS,), (ALL_KEYS,), sees_state=True))
     before = app.store.content()
