@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.processes import ROOT
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.exclusive]  # other tests would slow every turn
 
 ADDED_WORK = """
 import os

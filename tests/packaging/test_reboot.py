@@ -10,7 +10,7 @@ import pytest
 from anchor.cli.usage import manual
 from tests.support.programs import guest
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(4800)]  # it may get a third of a core
 
 CLIENTS = "web", "shop-config"
 INSTALL = (

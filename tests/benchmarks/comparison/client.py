@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from tests.benchmarks.comparison.workloads import Workload
 
 HANG_SECONDS = 120
+LOCKSTEP_HANG_SECONDS = 1200  # on a busy machine, every turn of a member waits for a core
 MIN_KEYS_PER_SECOND = 1000  # slower loading counts as a hang
 
 
@@ -64,7 +65,8 @@ def prepared(endpoints: Sequence[str], workload: Workload, seconds: float = 0) -
     """Yield a load generator that is ready to run. Every step may raise LoadError."""
     flags = {"endpoints": ",".join(endpoints), "duration": f"{seconds}s", **workload._asdict()}
     command = [program(), *(f"-{name.replace('_', '-')}={value}" for name, value in flags.items())]
-    limit = 2 * seconds + HANG_SECONDS + workload.keys / MIN_KEYS_PER_SECOND
+    hang_seconds = LOCKSTEP_HANG_SECONDS if workload.waves else HANG_SECONDS
+    limit = 2 * seconds + hang_seconds + workload.keys / MIN_KEYS_PER_SECOND
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     # With fewer garbage collections, the client leaves more of the shared cores to the servers.
     with subprocess.Popen(command, env=os.environ | {"GOGC": "400"}, text=True, **pipes) as process:
