@@ -113,7 +113,9 @@ def run_short() -> int:
 
 def run_tier(tier: str, extra_workers: int, *arguments: str) -> int:
     """Run a later tier with more workers than cores, because its tests wait for other processes."""
-    selection = [f"--tier={tier}", "-m", "not traced and not exclusive"]  # other steps run those
+    # Other steps run the exclusive tests, and the traced ones with the default seed.
+    markers = "not exclusive" if "TEST_SEED" in os.environ else "not exclusive and not traced"
+    selection = [f"--tier={tier}", "-m", markers]
     if not arguments:  # which may ask for one of these
         selection += [f"--deselect={test}" for test in quick.TESTS]
     return run_in_parallel(environment(), _CORES + extra_workers, *selection, *arguments)
@@ -130,7 +132,8 @@ def check_coverage(*arguments: str) -> int:
     coverage = [*(f"--cov=anchor.{name}" for name in PURE_PACKAGES), "--cov-report="]
     report = ["report", "--show-missing", "--skip-covered", "--fail-under=100"]
     python = environment()
-    status = run_in_parallel(python, _CORES, *coverage, *traced, *arguments)
+    # With another seed, a random test could miss a branch by chance.
+    status = run_in_parallel(python, _CORES, *coverage, *traced, *arguments, TEST_SEED="0")
     return status or run(python, "coverage", *report)
 
 
@@ -154,15 +157,16 @@ def run_all(*arguments: str) -> int:
     return 1 if failed else 0
 
 
-def run_in_parallel(python: "Path", workers: int, *arguments: str) -> int:
+def run_in_parallel(python: "Path", workers: int, *arguments: str, **variables: str) -> int:
     """Run pytest with this many workers."""
     options = ["--dist=worksteal", "--durations=10", f"--numprocesses={workers}"]
-    return run(python, "pytest", *options, *arguments)
+    return run(python, "pytest", *options, *arguments, **variables)
 
 
-def run(python: "Path", module: str, *arguments: str) -> int:
+def run(python: "Path", module: str, *arguments: str, **variables: str) -> int:
     """Run a module of the environment in the checkout, and return its exit status."""
-    return subprocess.run([python, "-m", module, *arguments], cwd=ROOT, check=False).returncode
+    command = [python, "-m", module, *arguments]
+    return subprocess.run(command, cwd=ROOT, env=os.environ | variables, check=False).returncode
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ def examples_of(arguments):
         patch.setattr(os, "environ", {})
         patch.setattr(runner, "switch_if_needed", lambda _: None)
         patch.setattr(runner, "environment", lambda *_: None)
-        patch.setattr(runner, "run", lambda *_: counts.add(scaled(100)))
+        patch.setattr(runner, "run", lambda *_, **__: counts.add(scaled(100)))
         patch.setattr(runner.quick, "run_checks", runner.run)
         runner.main(arguments)
     return counts
