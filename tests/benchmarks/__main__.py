@@ -82,6 +82,8 @@ def main() -> int:
         for row in section(plan):
             print(row, flush=True)
             rows.append(row)
+            if arguments.save and name == "workloads":  # so that a later failure loses no row
+                saved.save(name, [row], setup)
         if name == "workloads" and len(rows) > 1 and len(stores) > 1:
             for group, mean in tables.means(rows).items():
                 print(f"geometric mean of the {group}: {mean:.2f}")
@@ -163,9 +165,9 @@ def problem_with(arguments: argparse.Namespace) -> str | None:
     if arguments.limit is not None and not arguments.against:
         return "--limit is for a comparison with another version: give --against too"
     is_published = names <= {*ROWS, *page.TABLES} and arguments.seed is None
-    # The table of this section states the number of keys.
-    sizes = arguments.sizes.keys() - ({"keys"} if names == {"footprint"} else set())
-    changes = sizes, arguments.without_etcd, arguments.against, arguments.node_flag, arguments.hook
+    changes = (
+        vars(arguments)[name] for name in ("sizes", "without_etcd", "against", "node_flag", "hook")
+    )
     if arguments.save and (any(changes) or arguments.backup_continuous or not is_published):
         return (
             "--save is only for the standard workloads, failover, clients, distance and footprint"

@@ -55,11 +55,11 @@ FAULTS = {
     "The follower is killed": (killed, 1),
     "The leader is frozen": (frozen, 0),
     "The follower is frozen": (frozen, 1),
-    "The leader is stopped": (stopped, 0),
-    "The follower is stopped": (stopped, 1),
+    "The leader is stopped with SIGTERM": (stopped, 0),
+    "The follower is stopped with SIGTERM": (stopped, 1),
     "The leader's disk hangs": (disk_hangs, 0),
     "The follower's disk hangs": (disk_hangs, 1),
-    "The link fails": (link_down, 0),
+    "The link between the nodes fails": (link_down, 0),
 }
 
 
@@ -80,17 +80,16 @@ def main():
     parser = argparse.ArgumentParser("python -m tests.benchmarks.witness", description=__doc__)
     parser.add_argument("--runs", type=int, default=5, help="per fault (5)")
     runs = parser.parse_args().runs
+    print("| Fault | Median (s) | Worst (s) |\n| --- | --- | --- |")
     with tempfile.TemporaryDirectory() as name:
         directory, reason = Path(name), unavailable_reason()
         with (running_pair if reason else running_fragile_pair)(directory) as pair:
             for title, (fault, position) in FAULTS.items():
                 if fault in {link_down, disk_hangs} and reason:
-                    print(f"{title:26} not measured: {reason}")
+                    print(f"| {title} | not measured: {reason} | |")
                     continue
                 gaps = [longest_gap_seconds(pair, fault, position) for _ in range(runs)]
-                print(
-                    f"{title:26} median {median(gaps):.2f} s, worst {max(gaps):.2f} s", flush=True
-                )
+                print(f"| {title} | {median(gaps):.2f} | {max(gaps):.2f} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -83,7 +83,6 @@ def main():
     elif not options.alone:
         stores.append(Etcd.newest())
     setup = options.save and saved.Setup.current(stores[1].version(), 1, options.seconds)
-    rows = []
     for row in options.rows:
         api, kind = row.split("-")
         samples = {
@@ -91,10 +90,9 @@ def main():
             for store in stores
             if (store.name, api) != (ETCD, "http")
         }
-        rows.append(Row(row, f"{KINDS[kind]} over {APIS[api]}", 0, samples))
-    if setup:
-        saved.save("overload", rows, setup)
-        page.write()
+        if setup:
+            saved.save("overload", [Row(row, f"{KINDS[kind]} over {APIS[api]}", 0, samples)], setup)
+            page.write()
 
 
 if __name__ == "__main__":
