@@ -10,7 +10,7 @@ import argparse
 import re
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.publishing import availability, chart, overload, saved, tables
+from tests.benchmarks.publishing import availability, chart, overload, saved, summary, tables
 from tests.cluster.processes import ROOT
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ MARKED = re.compile(r"(<!-- measured: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.DO
 
 def blocks() -> dict[str, str]:
     """Return the text for each marker whose results exist."""
-    found = {}
+    found = {"summary": _summary()}
     for section, tabulate in TABLES.items():
         if not (entries := saved.load(section)):
             continue
@@ -44,13 +44,16 @@ def blocks() -> dict[str, str]:
         caption = tables.origin(rows, setups)
         found[section] = f"{tabulate(rows)}\n\n{caption}"
         if section == "workloads":
-            found["headline"] = f"{tables.headline(rows, setups)}\n{caption}"
             found["costs"] = f"{tables.costs(rows)}\n\n{caption}"
-        elif section == "failover":
-            found["failover-reason"] = tables.failover_reason(rows)
-        elif section == "distance":
-            found["distance-reason"] = tables.distance_reason(rows)
     return found
+
+
+def _summary() -> str:
+    sections = [saved.load(section) for section in summary.SECTIONS]
+    workloads, *others = ([row for row, _ in entries] for entries in sections)
+    table = summary.tabulate(workloads, [row for rows in others for row in rows])
+    setups = [setup for entries in sections for _, setup in entries]
+    return f"{table}\n\n{summary.conditions(setups)}"
 
 
 def render() -> dict[Path, str]:

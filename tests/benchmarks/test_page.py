@@ -7,7 +7,7 @@ import re
 from tests.benchmarks import page
 from tests.benchmarks.comparison.results import DISK, ETCD, OURS, Row
 from tests.benchmarks.comparison.workloads import draw as draw_workloads
-from tests.benchmarks.publishing import saved, tables
+from tests.benchmarks.publishing import saved, summary, tables
 from tests.benchmarks.publishing.chart import draw
 
 SETUP = saved.Setup("1.2.3", "abc1234", "3.5.0", "2 cores of Abacus", 3, 2)
@@ -58,10 +58,21 @@ def test_bytes_written_are_the_mean_over_all_requests():
     assert str(row).endswith("disk ratio 0.50")
 
 
-def test_the_headline_and_the_chart_show_where_etcd_is_ahead():
-    headline = " ".join(tables.headline(ROWS, [SETUP]).split())
-    assert "etcd 3.5.0 is 7.99 for writes and 0.50 for reads" in headline
-    assert headline.endswith("is 0.50 (List, 4 clients).")
+def test_the_summary_marks_the_better_store_and_adds_the_worst_workload():
+    killed = Row("killed", "", 0, {OURS: [{"value": 2}], ETCD: [{"value": 1}]})
+    assert summary.tabulate([*ROWS, compared("lock", 2, 3)], [killed]).splitlines()[2:] == [
+        "| Put, 4 clients | **12,300/s** | 1,540/s |",
+        "| List, 4 clients (anchor's worst of 3 workloads) | 1.00/s | **2.00/s** |",
+        "| Failover after the leader crashes | 2.00 s | **1.00 s** |",
+    ]
+
+
+def test_every_row_of_the_summary_has_a_saved_result():
+    names = {row.name for section in summary.SECTIONS for row, _ in saved.load(section)}
+    assert {*summary.RATES, *summary.COSTS} <= names
+
+
+def test_the_chart_shows_where_etcd_is_ahead():
     bars = re.findall(r'class="(bar[^"]*)".*>([\d.]+)</text>', draw(ROWS))
     assert bars == [("bar", "7.99"), ("bar less", "0.50")]
 
@@ -75,8 +86,8 @@ def test_latencies_have_a_column_for_each_round_trip():
     assert tables.latencies(rows).splitlines() == [
         "| Median ms, anchor / etcd | 2 ms apart | 10 ms apart |",
         "| --- | --- | --- |",
-        "| Put | 2.00 / 20.0 = 0.10 | 10.0 / 20.0 = 0.50 |",
-        "| Get, 8 clients | 2.00 / 20.0 = 0.10 | 10.0 / 20.0 = 0.50 |",
+        "| Put | 2.00/20.0 = 0.10 | 10.0/20.0 = 0.50 |",
+        "| Get, 8 clients | 2.00/20.0 = 0.10 | 10.0/20.0 = 0.50 |",
     ]
 
 

@@ -31,7 +31,8 @@ def paragraph(text: str) -> str:
     return textwrap.fill(text, WIDTH, break_on_hyphens=False)
 
 
-def _listed(items: Iterable[object], conjunction: str = "and") -> str:
+def listed(items: Iterable[object], conjunction: str = "and") -> str:
+    """List the distinct items as in a sentence."""
     *others, last = dict.fromkeys(map(str, items))
     return f"{', '.join(others)} {conjunction} {last}" if others else last
 
@@ -53,29 +54,18 @@ def label(row: Row) -> str:
     return f"{row.title}, {row.clients} client{'s' * (row.clients > 1)}"
 
 
-def headline(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
-    """State the mean of each group, and the slowest row."""
-    slowest = min(rows, key=lambda row: row.ratio())
-    groups = _listed(f"{mean:.2f} for {group}" for group, mean in means(rows).items())
-    return paragraph(
-        f"With the same gRPC client on both, anchor's throughput relative to etcd "
-        f"{_listed(setup.etcd for setup in setups)} is {groups} (geometric means). The lowest "
-        f"ratio of the {len(rows)} workloads is {slowest.ratio():.2f} ({label(slowest)})."
-    )
-
-
 def origin(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
     """State what was measured, for how long, and on which machine."""
     has_etcd = any(ETCD in row.samples for row in rows)
-    etcd = f" against etcd {_listed(setup.etcd for setup in setups)}" if has_etcd else ""
-    runs = _listed((setup.runs for setup in setups), "or")
+    etcd = f" against etcd {listed(setup.etcd for setup in setups)}" if has_etcd else ""
+    runs = listed((setup.runs for setup in setups), "or")
     length = ""
     if "rate" in rows[0].samples[OURS][0]:
-        length = f" of {_listed((f'{setup.seconds:g}' for setup in setups), 'or')} s"
-    builds = _listed(f"{setup.version} (development build `{setup.commit}`)" for setup in setups)
+        length = f" of {listed((f'{setup.seconds:g}' for setup in setups), 'or')} s"
+    builds = listed(f"{setup.version} (development build `{setup.commit}`)" for setup in setups)
     return paragraph(
         f"Measured with anchor {builds}{etcd} in {runs} run{'s' * (runs != '1')}{length}, on "
-        f"{_listed(setup.machine for setup in setups)}."
+        f"{listed(setup.machine for setup in setups)}."
     )
 
 
@@ -136,34 +126,6 @@ def waits(rows: Sequence[Row]) -> str:
 def _spread(row: Row, store: str, figure: str) -> str:
     runs = [run[figure] for run in row.samples[store]]
     return f"{number(row.median(store, figure))} ({number(min(runs))} to {number(max(runs))})"
-
-
-def failover_reason(rows: Sequence[Row]) -> str:
-    """State the median gaps and their conditions, as an item of a list."""
-    (killed, etcd_killed), (unplugged, etcd_unplugged) = (_both(row, "value") for row in rows[:2])
-    text = (
-        f"- **Fast failover.** Writes through a follower resume {killed} s after the leader "
-        f"crashes, and {unplugged} s after its host is unplugged; etcd takes {etcd_killed} s and "
-        f"{etcd_unplugged} s. These are [medians](anchor/manual/guarantees.md#failover) with "
-        "default flags and no network latency. A frozen leader, lease reads or a witness make it "
-        "a second or more."
-    )
-    return textwrap.fill(text, WIDTH, subsequent_indent="  ", break_on_hyphens=False)
-
-
-def distance_reason(rows: Sequence[Row]) -> str:
-    """State the latency of a put between zones and its conditions, as an item of a list."""
-    medians = {row.name: _both(row, "p50_ms") for row in rows}
-    follower, etcd_follower = medians["put-follower at 10 ms"]
-    leader, etcd_leader = medians["put-leader at 10 ms"]
-    text = (
-        "- **One round trip on any of three voters.** With members 10 ms apart, a put through a "
-        f"follower takes {follower} ms, and {etcd_follower} ms in etcd. On the leader, it takes "
-        f"{leader} ms, and {etcd_leader} ms in etcd. These are "
-        "[medians](anchor/manual/guarantees.md#distant-members) with a simulated distance. With "
-        "five voters, a witness or lease reads, a follower's write takes two round trips."
-    )
-    return textwrap.fill(text, WIDTH, subsequent_indent="  ", break_on_hyphens=False)
 
 
 def values(rows: Sequence[Row]) -> str:
