@@ -86,8 +86,8 @@ def test_latencies_have_a_column_for_each_round_trip():
     assert tables.latencies(rows).splitlines() == [
         "| Median ms, anchor / etcd | 2 ms apart | 10 ms apart |",
         "| --- | --- | --- |",
-        "| Put | 2.00/20.0 = 0.10 | 10.0/20.0 = 0.50 |",
-        "| Get, 8 clients | 2.00/20.0 = 0.10 | 10.0/20.0 = 0.50 |",
+        "| Put | 2.00 / 20.0 | 10.0 / 20.0 |",
+        "| Get, 8 clients | 2.00 / 20.0 | 10.0 / 20.0 |",
     ]
 
 

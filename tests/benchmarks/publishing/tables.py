@@ -134,12 +134,12 @@ def values(rows: Sequence[Row]) -> str:
 
 
 def latencies(rows: Sequence[Row]) -> str:
-    """Tabulate the median latencies and their ratio, with a column for each round trip."""
+    """Tabulate the median latencies, with a column for each round trip."""
     lines: dict[str, list[str]] = {}
     for row in rows:
         ours, theirs = (number(row.median(store, "p50_ms")) for store in row.samples)
         cells = lines.setdefault(label(row) if row.clients > 1 else row.title, [])
-        cells.append(f"{ours}/{theirs} = {row.ratio('p50_ms'):.2f}")
+        cells.append(f"{ours} / {theirs}")
     round_trips = dict.fromkeys(f"{row.name.partition(' at ')[2]} apart" for row in rows)
     head = [f"Median ms, {' / '.join(rows[0].samples)}", *round_trips]
     return table(head, ([title, *cells] for title, cells in lines.items()))
