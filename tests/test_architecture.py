@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+import configparser
 import graphlib
 import json
 import re
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
-from typing import Any
 
 import grimp
 import pytest
@@ -122,20 +121,12 @@ def test_asciimatics_needs_neither_pillow_nor_pyfiglet() -> None:
     assert not with_parents(loaded) & {"PIL", "pyfiglet"}
 
 
-def pyproject() -> dict[str, Any]:
-    """Read the project file."""
-    return tomllib.loads((ROOT / "pyproject.toml").read_text())
-
-
 def test_import_contracts_name_every_package() -> None:
-    contracts = pyproject()["tool"]["importlinter"]["contracts"]
-    (layers,) = (each for each in contracts if each.get("containers") == ["anchor"])
-    assert layers["exhaustive"]
-    named = {
-        name.strip("() ")
-        for layer in layers["layers"]
-        for name in layer.replace(":", "|").split("|")
-    }
+    contracts = configparser.ConfigParser()
+    contracts.read(ROOT / ".importlinter")
+    layers = contracts["importlinter:contract:layers"]
+    assert layers.getboolean("exhaustive")
+    named = set(re.findall(r"\w+", layers["layers"]))
     packages = {path.parent.name for path in (ROOT / "anchor").glob("*/__init__.py")}
     assert packages <= named
 
