@@ -82,35 +82,44 @@ def survey(location: Location, timeline: str, known_index: int, dropped_index: i
     gap, gap_node_id = _newest_gap(location, timeline)
     segments = _Segments(location, timeline)
     last_start = max([gap, *backups])
-    is_needed = known_index > last_start.log_index
-    head = segments.follow(known_index, is_needed=is_needed) if known_index else None
-    if head is None and 0 < known_index == last_start.log_index:  # no segment follows it yet
-        head = last_start
-    if head is None or head.log_index < dropped_index:
+    head = _follow_known_head(segments, known_index, last_start)
+    if not _can_continue(head, dropped_index):
         head = segments.follow(dropped_index) or head
-    for oldest in backups[:1]:
-        if oldest.log_index >= dropped_index and (head is None or head < oldest):
-            head = segments.follow(oldest.log_index) or oldest
+    if backups and _can_continue(backups[0], dropped_index):
+        head = segments.skip_to(backups[0], head)  # No restore needs the earlier entries.
     # The marker is written before the objects that it covers, so it is read after them.
     marker = read_marker(location, timeline)
-    if head is None or head.log_index < dropped_index:
+    if head is None or not _can_continue(head, dropped_index):
         # Without a marker, nothing shows whether the dropped entries were ever archived.
         passed_index = max(known_index, marker.quiet_index if marker else dropped_index)
-        start = max([gap, *(each for each in backups if each.log_index <= passed_index)])
-        if head is None or head < start:
-            head = segments.follow(start.log_index) or start
+        passed_backups = (each for each in backups if each.log_index <= passed_index)
+        head = segments.skip_to(max([gap, *passed_backups]), head)
     return Survey(
-        NO_HEAD if last_start == NO_HEAD else head,
-        gap.log_index,
-        gap_node_id,
-        not backups or backups[-1].log_index < gap.log_index,
-        segments.last_name,
-        last_start,
-        marker,
-        max([1, *(number_of(each.cluster) for each in in_cluster)]),
-        newest_backups_in(location, objects, cluster_of(timeline)),
-        next((each for each in backups if each.log_index >= gap.log_index), NO_HEAD),
+        head=NO_HEAD if last_start == NO_HEAD else head,
+        gap_index=gap.log_index,
+        gap_node_id=gap_node_id,
+        needs_backup=not backups or backups[-1].log_index < gap.log_index,
+        last_segment=segments.last_name,
+        last_start=last_start,
+        marker=marker,
+        last_timeline=max([1, *(number_of(each.cluster) for each in in_cluster)]),
+        newest_backups=newest_backups_in(location, objects, cluster_of(timeline)),
+        closing_backup=next((each for each in backups if each.log_index >= gap.log_index), NO_HEAD),
     )
+
+
+def _follow_known_head(segments: _Segments, known_index: int, last_start: Head) -> Head | None:
+    """Return the head that follows from the last known one, if the archive still has that."""
+    if not known_index:
+        return None
+    if known_index == last_start.log_index:  # A backup or gap needs no segment.
+        return segments.follow(known_index) or last_start
+    return segments.follow(known_index, is_needed=known_index > last_start.log_index)
+
+
+def _can_continue(head: Head | None, dropped_index: int) -> bool:
+    """Return whether the node has all entries after this head."""
+    return head is not None and head.log_index >= dropped_index
 
 
 class _Segments:
@@ -127,18 +136,25 @@ class _Segments:
         With ``is_needed``, a segment must have the entry itself.
         """
         head, skipped = None, 0
+        next_index = index if is_needed else index + 1
         start_after = segments_after(self._timeline, index - 1)
         with closing(self._location.list(segment_prefix(self._timeline), start_after)) as listing:
             for stored in listing:
                 if (name := parse_segment_name(stored.name)) is None:
                     continue
                 self.last_name = max(self.last_name, stored.name)
-                if name.first_index <= index + (head is not None or not is_needed):
-                    index, skipped = name.last_index, 0
-                    head = Head(index, name.end_revision, name.is_exact)
+                if name.first_index <= next_index:
+                    next_index, skipped = name.last_index + 1, 0
+                    head = Head(name.last_index, name.end_revision, name.is_exact)
                 elif (skipped := skipped + 1) == MAX_SEGMENTS_AFTER_HOLE:
                     break
         return head
+
+    def skip_to(self, start: Head, head: Head | None) -> Head:
+        """Return the head that follows from a backup or gap, unless ``head`` has reached that."""
+        if head is not None and head >= start:
+            return head
+        return self.follow(start.log_index) or start
 
 
 def _newest_gap(location: Location, timeline: str) -> tuple[Head, str]:

@@ -29,7 +29,7 @@ ARCHIVE = (
         "archive-head-skips-holes",
         "entries count as archived although the segment before them is missing",
         "backup/survey.py",
-        "if name.first_index <= index + (head is not None or not is_needed):",
+        "if name.first_index <= next_index:",
         "if name.first_index:",
         Tested(f"{_FAILURES}::test_recorded_gap_is_filled_by_a_node_that_has_the_entries"),
     ),
