@@ -21,7 +21,7 @@ class Limits:
     max_json_bytes: int = 1 << 20
     max_head_bytes: int = 64 << 10
     max_connections: int = 20_000
-    # File descriptors beyond those, for the reserve and for connections on probation.
+    # File descriptors beyond those, for the reserve and for overflow connections.
     spare_connections: int = 2_628
     # Per cluster. See anchor.fsm.apply.session_limit.
     max_sessions: int = 10_000
@@ -46,19 +46,19 @@ class Limits:
     min_bytes_per_second: int = 16 << 10
 
     @property
-    def max_on_probation(self) -> int:
+    def max_overflow_connections(self) -> int:
         """The connections beyond the reserve that may show whether they are probes."""
         return max(1, min(128, self.spare_connections // 4))
 
     @property
     def max_reserve_connections(self) -> int:
         """The most that the limit on open files leaves for the reserve of connections."""
-        return max(0, self.spare_connections - self.max_on_probation)
+        return max(0, self.spare_connections - self.max_overflow_connections)
 
     @property
     def max_sockets(self) -> int:
         """The accepted sockets, including those that are not counted yet or are being closed."""
-        return self.max_connections + self.spare_connections + self.max_on_probation
+        return self.max_connections + self.spare_connections + self.max_overflow_connections
 
     @property
     def max_watches(self) -> int:

@@ -77,7 +77,7 @@ leader may append :func:`no_history_suffix` to a batch, whose changes then disca
 
 Since protocol 5, a batch names the authors of its commands (``attribution.py``), and the leader
 appends :func:`wall_suffix`. The history keeps both: see ``queries/``, and
-:class:`Timeline` for the revision at a time. Neither affects how a command is executed.
+:class:`RevisionTimes` for the revision at a time. Neither affects how a command is executed.
 
 Authorization data
 ==================
@@ -215,9 +215,9 @@ from anchor.fsm.locks import Lock, LockQueueEntry, list_locks
 from anchor.fsm.machine import StateMachine, read_position
 from anchor.fsm.mvcc.changed_keys import ChangedKeys
 from anchor.fsm.mvcc.records import Change
+from anchor.fsm.mvcc.revision_times import RevisionTimes
 from anchor.fsm.mvcc.revocations import LiveKeys, PurgeNeededError, attached_keys, load_revocations
 from anchor.fsm.mvcc.revoked_changes import RevokedChanges
-from anchor.fsm.mvcc.timeline import Timeline
 from anchor.fsm.queries.old_listing import KeysAtRevision
 from anchor.fsm.store import StateStore
 from anchor.fsm.transaction import (

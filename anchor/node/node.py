@@ -515,7 +515,7 @@ class Node:
             observe("monitoring the limits", self.limits.poll)
         self.wan_pipelining.update()
         self._disk_space.poll()
-        self.loop.timeline.update_queue(reclaims_space=self.space.needs_cleanup)
+        self.loop.waits.update_queue(reclaims_space=self.space.needs_cleanup)
         self.replica.sweep(time.monotonic())
         if self.raft.leader_id is not None:  # Otherwise silence makes the clients check this node.
             observe("a watch", self.watches.sweep)
@@ -569,7 +569,7 @@ class Node:
         if self.replica.begin_sync():
             self._log_syncer.begin()
         if entries:
-            self.loop.timeline.log_written()
+            self.loop.waits.log_written()
             self._machine.commits.written(entries[0].index, entries[-1].index)
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -601,7 +601,7 @@ class Node:
 
     def role_changed(self) -> None:
         self.stats.role_changed()
-        self.loop.timeline.update_queue(reclaims_space=self.space.needs_cleanup)
+        self.loop.waits.update_queue(reclaims_space=self.space.needs_cleanup)
 
     def install(self, ready: Ready) -> None:
         """Replace the state with a snapshot whose files have been received from the leader."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from anchor.event_loop import aligned_timers
 from anchor.event_loop.yielding import note_write, yield_to_loop
-from anchor.node.recorders.timeline import Timeline
+from anchor.node.recorders.waits import WaitRecorder
 from anchor.raft import Role
 from anchor.replica.errors import Removed, Stopping
 from anchor.settings import DISK_FULL_EXIT_CODE
@@ -59,7 +59,7 @@ class WorkLoop:
         self.wake = signal.set
         self.is_stopping = self.is_dead = False
         self.heartbeat_seconds = tick_seconds * replica.raft.options.heartbeat_ticks
-        self.timeline = Timeline(replica, self.heartbeat_seconds)
+        self.waits = WaitRecorder(replica, self.heartbeat_seconds)
         self.read_guard = ReadGuard(self.stop_on_error)
         self._raft, self._raft_log, self._machine = replica.raft, replica.raft.log, replica.machine
         self._signal = signal
@@ -94,11 +94,11 @@ class WorkLoop:
             return False
         self._is_working = True
         applied_index, read_bytes = self._machine.applied_index, self._raft_log.read_bytes
-        self.timeline.resume()
+        self.waits.resume()
         try:
             return self.replica.work()
         finally:
-            self.timeline.update()
+            self.waits.update()
             self._has_read_log = self._raft_log.read_bytes != read_bytes
             self._is_working = False
             if self._machine.applied_index != applied_index:

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.fsm import Timeline, decode_batch, encode_author, encode_put
+from anchor.fsm import RevisionTimes, decode_batch, encode_author, encode_put
 from anchor.fsm.attribution import Stamp, decode_author, decode_authors
 from anchor.replica.errors import Overloaded
 from anchor.replica.leader_clock import WallClock
@@ -68,7 +68,7 @@ def test_the_log_has_no_time_or_author_until_protocol_5_is_enabled():
     world.tick(10)
     leader.sweep(0)
     world.tick(10)
-    assert Timeline(world.stores["n2"], NOW_MS).revision_at(NOW_MS) == old
+    assert RevisionTimes(world.stores["n2"], NOW_MS).revision_at(NOW_MS) == old
     assert not leader.wall_clock.is_due()
     new = write(world, "n2", "bob")
     world.tick(10)
@@ -83,9 +83,9 @@ def set_clocks(world, offset_ms):
 def revisions_at(world, offset_ms):
     """Return the revisions that the members find for a time."""
     return {
-        Timeline(world.stores[name], 0, leader_now_ms=each.wall_clock.leader_time_ms()).revision_at(
-            NOW_MS + offset_ms
-        )
+        RevisionTimes(
+            world.stores[name], 0, leader_now_ms=each.wall_clock.leader_time_ms()
+        ).revision_at(NOW_MS + offset_ms)
         for name, each in world.replicas.items()
     }
 

@@ -6,7 +6,7 @@ Each write's message is its key, which shows whether authors stay with their com
 import random
 from itertools import takewhile
 
-from anchor.fsm import Timeline, Write, encode_author
+from anchor.fsm import RevisionTimes, Write, encode_author
 from anchor.fsm.attribution import Stamp, decode_author, decode_authors
 from anchor.fsm.encoding.records import APPLIED_KEY, encode_applied
 from tests.fsm.stores import stamp_of
@@ -72,7 +72,7 @@ class StampModel:
             return
         # The result is the last revision with that time, unless the clock showed it again later.
         time_us = self._times_us[revision]
-        found = Timeline(store, 0).revision_at(time_us / 1000)
+        found = RevisionTimes(store, 0).revision_at(time_us / 1000)
         is_plausible = found is not None and found >= revision and self._times_us[found] <= time_us
         is_last = is_plausible and (
             found == machine.revision or self._times_us[found + 1] != self._times_us[found]

@@ -81,7 +81,7 @@ class HttpAccounting:
         self.connections: Connections | None = None
         self.grpc_server: GrpcServer | None = None
         self.watch_limit: WatchLimit | None = None  # counts the watch streams of all APIs
-        self.probe_paths: set[bytes] = set()  # of the routes that connections on probation may use
+        self.probe_paths: set[bytes] = set()  # of the routes that overflow connections may use
         self._by_status = [0] * 600  # the requests for single keys, which most are
         self._by_route: Counter[tuple[str, int]] = Counter()
         self._counted_routes: set[str] = set()

@@ -120,7 +120,7 @@ class Connection:
     user: CertificateUser | None = None
     client: str = field(init=False)  # for which it counts in the limits
     is_identified: bool = False  # whether that is a user
-    is_on_probation: bool = False  # see ``probation.py``
+    is_overflow: bool = False  # see ``overflow.py``
 
     # The current request
     state: State = IDLE
@@ -447,7 +447,7 @@ class Connection:
         RFC 9112 §9.6: close the sending half, read for a while, then close.
         """
         self.state, self.sending = IDLE, False
-        if self.is_on_probation:  # its file descriptor is needed now
+        if self.is_overflow:  # its file descriptor is needed now
             return
         until = self.connections.now + LINGER_SECONDS
         self.deadline = until

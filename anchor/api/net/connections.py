@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 # A client that reads nothing for this long loses its large response to others.
 STALLED_SECONDS = 3.0
 EXPIRY_BATCH_SIZE = 16  # expired connections closed before yielding to other requests
-PROBATION_SECONDS = 3.0  # for the TLS handshake and the first request
+OVERFLOW_SECONDS = 3.0  # for the TLS handshake and the first request
 _CONNECTIONS_PER_SKIP = 250
 _MAX_SKIPPED_SWEEPS = 4
 _CROWDED_SHARE = 0.75  # of max_connections; above it, idle connections are closed sooner
@@ -45,8 +45,8 @@ class Connections(ConnectionContext):
         super().__init__(limits)
         self._clock_read_at = time.monotonic()
         self._open: set[Connection] = set()
-        self._counts = ClientCounts()  # of the open connections that are not on probation
-        self._probation: dict[Connection, float] = {}  # with its end, oldest first
+        self._counts = ClientCounts()  # of the open connections, without the overflow
+        self._overflow: dict[Connection, float] = {}  # with its end, oldest first
         self._reserve = min(reserve(limits.max_connections), limits.max_reserve_connections)
 
     def __len__(self) -> int:
@@ -58,28 +58,28 @@ class Connections(ConnectionContext):
         self._counts.add(connection.client)
 
     def admit(self, connection: Connection, client: str) -> bool:
-        """Count a new or open connection for this client, or else put it on probation.
+        """Count a new or open connection for this client, or else add it to the overflow.
 
         Returns False if there is no room even for that. The connection must then be closed.
         """
-        ends_at = self._probation.get(connection, self.now + PROBATION_SECONDS)
+        ends_at = self._overflow.get(connection, self.now + OVERFLOW_SECONDS)
         self._remove(connection)
         connection.client, counts = client, self._counts
         held = counts.held_by(client)
-        connection.is_on_probation = connection.expired or not (
+        connection.is_overflow = connection.expired or not (
             admits(self.limits.max_connections, counts.used, held, self._reserve)
             or self._displace(held)
         )
-        if not connection.is_on_probation:
+        if not connection.is_overflow:
             self.add(connection)
             return True
         self._open.add(connection)
-        self._probation[connection] = ends_at
-        if len(self._probation) <= self.limits.max_on_probation:
+        self._overflow[connection] = ends_at
+        if len(self._overflow) <= self.limits.max_overflow_connections:
             return True
-        oldest = next((each for each in self._probation if each.state is IDLE), connection)
+        oldest = next((each for each in self._overflow if each.state is IDLE), connection)
         if oldest is not connection:
-            self._end_probation(oldest)
+            self._expire_overflow(oldest)
         return oldest is not connection
 
     def _displace(self, held: int) -> bool:
@@ -92,22 +92,22 @@ class Connections(ConnectionContext):
         for each in islice(self._open, _DISPLACING_SAMPLE):
             if (
                 self._counts.held_by(each.client) > large
-                and not (each.is_on_probation or each.expired)
+                and not (each.is_overflow or each.expired)
                 and (each.is_idle_for(0.0) or _awaits_handshake(each))
             ):
                 self._counts.remove(each.client)
-                each.is_on_probation = True  # it counts for nobody until it has closed
+                each.is_overflow = True  # it counts for nobody until it has closed
                 each.expire()
                 return True
         return False
 
-    def _end_probation(self, connection: Connection) -> None:
-        del self._probation[connection]
+    def _expire_overflow(self, connection: Connection) -> None:
+        del self._overflow[connection]
         connection.expire()
 
     def _remove(self, connection: Connection) -> None:
-        if connection.is_on_probation:
-            self._probation.pop(connection, None)
+        if connection.is_overflow:
+            self._overflow.pop(connection, None)
         elif connection in self._open:
             self._counts.remove(connection.client)
         self._open.discard(connection)
@@ -131,9 +131,9 @@ class Connections(ConnectionContext):
         """Advance the clock, and expire overdue connections."""
         self._advance_clock(elapsed_seconds)
         self._expire([connection for connection in self._open if connection.deadline <= self.now])
-        for connection, ends_at in list(self._probation.items()):
+        for connection, ends_at in list(self._overflow.items()):
             if ends_at <= self.now and connection.state is IDLE:
-                self._end_probation(connection)
+                self._expire_overflow(connection)
         self._expire(self._crowding())
         if self.response_budget.waiting:
             stalled = self.now - STALLED_SECONDS
@@ -151,7 +151,7 @@ class Connections(ConnectionContext):
         return [
             each
             for each in candidates
-            if each.is_idle_for(limits.crowded_idle_timeout) and not each.is_on_probation
+            if each.is_idle_for(limits.crowded_idle_timeout) and not each.is_overflow
         ]
 
     def _expire(self, due: list[Connection]) -> None:

@@ -50,7 +50,7 @@ from anchor.api.net.connection import (
     Connection,
 )
 from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
-from anchor.api.net.probation import ClientIdentifier, as_last_request
+from anchor.api.net.overflow import ClientIdentifier, as_last_request
 from anchor.api.net.response_budget import try_reserve
 from anchor.api.net.streaming import ChunkedBody
 from anchor.api.server.admission import HttpAdmission
@@ -196,7 +196,7 @@ class Dispatcher:
                 received = self.identifier.read_head(connection, received)
             if received is None:
                 return
-            if not connection.is_on_probation or received.startswith(HTTP2_PREFIX):
+            if not connection.is_overflow or received.startswith(HTTP2_PREFIX):
                 self._serve_requests(listener, connection, received)
             elif probe := as_last_request(received, self._accounting.probe_paths):
                 self._serve_requests(listener, connection, probe)
@@ -223,7 +223,7 @@ class Dispatcher:
                 if connection.state is not IDLE:
                     self._reject(connection, problem)
                 buffer = None
-            if connection.is_on_probation:
+            if connection.is_overflow:
                 break
         if connection.sending:  # the client may still be reading its last response
             connection.linger()

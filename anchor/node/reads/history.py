@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from anchor.conventions.points import CLOCK_SKEW_MS, Point
-from anchor.fsm import Timeline
+from anchor.fsm import RevisionTimes
 from anchor.fsm.encoding.records import expires
 from anchor.fsm.queries import ChangesQuery, DifferencesQuery, read_changes, read_differences
 from anchor.replica.errors import BeforeHistory, FutureRevision, NoTimes, ReversedRange
@@ -164,13 +164,11 @@ class HistoryView:
         return source.compacted == 1 and (source.revision == 1 or source.time_of(2) is not None)
 
     @cached_property
-    def _timeline(self) -> Timeline:
-        return Timeline(self._source, self._now_ms, leader_now_ms=self._leader_now_ms)
+    def _times(self) -> RevisionTimes:
+        return RevisionTimes(self._source, self._now_ms, leader_now_ms=self._leader_now_ms)
 
     def _is_ahead(self, point: Point) -> bool:
-        return (
-            point.time_ms is not None and point.time_ms > self._timeline.newest_ms + CLOCK_SKEW_MS
-        )
+        return point.time_ms is not None and point.time_ms > self._times.newest_ms + CLOCK_SKEW_MS
 
     def _revision_at(self, point: Point | None, oldest: int, if_earlier: int | None = None) -> int:
         if point is None or point.age_ms == 0:  # whether or not this host's clock is behind
@@ -178,13 +176,13 @@ class HistoryView:
         time_ms = point.time_at(self._now_ms)
         if time_ms is None:
             return self._check(point.revision or 0, oldest)
-        if self._timeline.oldest_ms is None:
+        if self._times.oldest_ms is None:
             raise self._with_range(
                 NoTimes, "changes have times only once all members are upgraded; use a revision"
             )
         if self._is_ahead(point):
             raise self._with_range(FutureRevision, f"{time_text(time_ms)} is in the future")
-        revision = self._timeline.revision_at(time_ms) or if_earlier
+        revision = self._times.revision_at(time_ms) or if_earlier
         if revision is None:
             reason = ": the cluster is younger than that" if self._was_empty else ""
             error = self._with_range(BeforeHistory, f"{time_text(time_ms)} is too early{reason}")
@@ -201,12 +199,12 @@ class HistoryView:
         return revision
 
     def _available(self) -> dict[str, object]:
-        oldest_ms = self._timeline.oldest_ms
+        oldest_ms = self._times.oldest_ms
         return {
             "oldest_revision": self._source.compacted,
             "oldest_time": time_text(oldest_ms),
             "newest_revision": self._source.revision,
-            "newest_time": None if oldest_ms is None else time_text(self._timeline.newest_ms),
+            "newest_time": None if oldest_ms is None else time_text(self._times.newest_ms),
         }
 
     def _with_range(self, kind: type[NodeError], problem: str) -> NodeError:

@@ -2,7 +2,7 @@
 
 ====================  ==============================================================================
 ``timing.py``         the latencies of commits, applies and fsyncs, as histograms
-``timeline.py``       what the node waits for at each moment
+``waits.py``          what the node waits for at each moment
 ``load_meter.py``     samples requests, for ``GET /top``
 ``load_window.py``    keeps the counts of the last minute
 ``slow_requests.py``  the slow requests, for ``GET /slow``

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from anchor.fsm import AppliedEntry, BatchOutcome, StateStore
     from anchor.fsm.apply.history import StagedHistory
     from anchor.node.events import Events
-    from anchor.node.recorders.timeline import Timeline
+    from anchor.node.recorders.waits import WaitRecorder
 
 
 BUCKETS_PER_DOUBLING = 4
@@ -122,7 +122,7 @@ class TimedMachine(StateMachine):
     def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
         self.commits = CommitTimer()
         self.durations = Histogram()
-        self.timeline: Timeline | None = None
+        self.waits: WaitRecorder | None = None
         # Called with the error of a failed ``apply``, and the last index. It may raise another.
         self.on_failure: Callable[[Exception, int], None] | None = None
         self._preparing_seconds = 0.0
@@ -158,8 +158,8 @@ class TimedMachine(StateMachine):
 
     def _seconds_since(self, started_at: float) -> float:
         now = time.monotonic()
-        if self.timeline is not None:
-            self.timeline.applied(started_at, now)
+        if self.waits is not None:
+            self.waits.applied(started_at, now)
         return now - started_at
 
 

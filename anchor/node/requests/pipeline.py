@@ -87,11 +87,11 @@ class RequestPipeline:
         self._replay_index = _replay_index(dependencies)
         # Separate queues, so that a lease renewal never waits behind writes or large reads.
         self._completed_renewals = CompletionQueue(
-            self._complete_writes, loop.timeline.split_write, _RENEWALS_PER_ITERATION
+            self._complete_writes, loop.waits.split_write, _RENEWALS_PER_ITERATION
         )
-        self._completed_writes = CompletionQueue(self._complete_writes, loop.timeline.split_write)
-        self._completed_reads = CompletionQueue(self._complete_reads, loop.timeline.split_read)
-        self._replica.on_dispatch, self._machine.timeline = mark_sent, loop.timeline
+        self._completed_writes = CompletionQueue(self._complete_writes, loop.waits.split_write)
+        self._completed_reads = CompletionQueue(self._complete_reads, loop.waits.split_read)
+        self._replica.on_dispatch, self._machine.waits = mark_sent, loop.waits
         self._replica.drop_abandoned = self._drop_abandoned
 
     def submit(self, request: Request, on_done: OnDone) -> None:

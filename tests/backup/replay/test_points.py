@@ -9,7 +9,7 @@ from anchor.backup.replay.choice_worker import choice_problem
 from anchor.backup.timelines import Marker, marker_name
 from anchor.fsm import BumpRevision, Write
 from anchor.fsm.encoding.records import APPLIED_KEY
-from anchor.fsm.mvcc.timeline import Timeline
+from anchor.fsm.mvcc.revision_times import RevisionTimes
 from tests.backup.replay.archives import Archived, alter, at, value_at
 from tests.fsm.random_log import KEYS, START_SECONDS, backup_records
 from tests.support.scale import scaled
@@ -94,7 +94,7 @@ def test_times_around_clock_jumps_mean_what_they_mean_in_the_cluster(old, jumps)
         times += (old.now().time_us + 250_000,)
         if value % 2:
             old.segment()
-    archive, timeline = Archive(old.location), Timeline(old.store, old.seconds * 1000)
+    archive, timeline = Archive(old.location), RevisionTimes(old.store, old.seconds * 1000)
     for time_us in times[:-1]:
         if time_us < max(times) and (expected := timeline.revision_at(time_us / 1000)) is not None:
             with state_at(archive, Target(time_us=time_us)) as state:

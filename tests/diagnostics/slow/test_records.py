@@ -19,7 +19,7 @@ from anchor.node.recorders.slow_requests import (
     SlowRecorder,
     SlowRequest,
 )
-from anchor.node.recorders.timeline import MAX_CHANGES, Timeline
+from anchor.node.recorders.waits import MAX_CHANGES, WaitRecorder
 from anchor.settings import MAX_KEY_BYTES
 from tests.support.waiting import run_until
 
@@ -32,13 +32,13 @@ class Node:
         self.log = SimpleNamespace(applied_index=0, persisted_index=0, commit_index=0, last_index=0)
         self.raft = SimpleNamespace(log=self.log, leader_id="a")
         self.back_pressure = SimpleNamespace(is_full=False, is_behind=False)
-        self.timeline = Timeline(self, 10, lambda: self.now)
+        self.waits = WaitRecorder(self, 10, lambda: self.now)
 
     def after(self, seconds, **indexes):
         self.now += seconds
-        self.timeline.resume()
+        self.waits.resume()
         vars(self.log).update(indexes)
-        self.timeline.update()
+        self.waits.update()
 
 
 def test_a_write_waits_for_the_disk_then_the_majority_then_the_state_machine():
@@ -48,7 +48,7 @@ def test_a_write_waits_for_the_disk_then_the_majority_then_the_state_machine():
     node.after(3, commit_index=1)
     node.after(4, applied_index=1)
     node.after(5, last_index=2)
-    assert node.timeline.split_write(100, 101, 110) == (3, 2, 4)
+    assert node.waits.split_write(100, 101, 110) == (3, 2, 4)
 
 
 def test_a_committed_entry_still_waits_for_the_local_disk():
@@ -56,7 +56,7 @@ def test_a_committed_entry_still_waits_for_the_local_disk():
     node.after(0, last_index=1)
     node.after(1, commit_index=1)
     node.after(2, persisted_index=1, applied_index=1)
-    assert node.timeline.split_write(100, 100, 103) == (0, 3, 0)
+    assert node.waits.split_write(100, 100, 103) == (0, 3, 0)
 
 
 def test_storage_that_is_behind_or_blocks_counts_as_disk():
@@ -66,24 +66,24 @@ def test_storage_that_is_behind_or_blocks_counts_as_disk():
     node.back_pressure.is_full = False
     node.after(2)
     node.now += 3
-    node.timeline.log_written()
-    assert node.timeline.split_write(100, 100, 105) == (0, 5, 0)
+    node.waits.log_written()
+    assert node.waits.split_write(100, 100, 105) == (0, 5, 0)
 
 
 def test_a_pause_of_the_process_counts_as_queueing():
     node = Node()
     node.now += 60
-    assert node.timeline.split_read(100, 100, 160) == pytest.approx((10, 0, 0), abs=0.1)
+    assert node.waits.split_read(100, 100, 160) == pytest.approx((10, 0, 0), abs=0.1)
 
 
 def test_an_unsent_request_waits_for_an_election_or_for_space():
     node = Node()
     for leader_id, reclaims_space, seconds in ((None, False, 1), ("a", True, 2), ("a", False, 4)):
         node.raft.leader_id = leader_id
-        node.timeline.update_queue(reclaims_space=reclaims_space)
+        node.waits.update_queue(reclaims_space=reclaims_space)
         node.after(seconds)
-    assert node.timeline.split_write(100, 0, 107) == (1, 2, 0)
-    assert node.timeline.split_read(100, 0, 107) == (1, 0, 0)
+    assert node.waits.split_write(100, 0, 107) == (1, 2, 0)
+    assert node.waits.split_read(100, 0, 107) == (1, 0, 0)
 
 
 def test_a_request_that_outlasts_the_timeline_waited_for_the_leader():
@@ -91,7 +91,7 @@ def test_a_request_that_outlasts_the_timeline_waited_for_the_leader():
     for index in range(1, MAX_CHANGES + 1):
         node.after(1, last_index=index)
         node.after(1, persisted_index=index, commit_index=index, applied_index=index)
-    replication, disk, apply = node.timeline.split_write(100, 100, node.now)
+    replication, disk, apply = node.waits.split_write(100, 100, node.now)
     assert (disk, replication + disk, apply) == (MAX_CHANGES / 2, node.now - 100, 0)
 
 

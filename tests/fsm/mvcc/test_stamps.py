@@ -15,8 +15,8 @@ from anchor.fsm import (
     MalformedStateError,
     OpenSession,
     Put,
+    RevisionTimes,
     StateMachine,
-    Timeline,
     Transaction,
     Write,
     check_batch,
@@ -81,16 +81,16 @@ class Member:
     def times(self, after):
         return [stamp.time_ms / 1000 - START for stamp in self.stamps(after)]
 
-    def timeline(self):
+    def revision_times(self):
         leader_ms = (START + self.now + self.offset) * 1000
-        return Timeline(self.store, (START + self.now) * 1000, leader_now_ms=leader_ms)
+        return RevisionTimes(self.store, (START + self.now) * 1000, leader_now_ms=leader_ms)
 
     def at(self, *times):
-        return [self.timeline().revision_at((START + each) * 1000) for each in times]
+        return [self.revision_times().revision_at((START + each) * 1000) for each in times]
 
     def range(self):
-        timeline = self.timeline()
-        return timeline.oldest_ms / 1000 - START, timeline.newest_ms / 1000 - START
+        revision_times = self.revision_times()
+        return revision_times.oldest_ms / 1000 - START, revision_times.newest_ms / 1000 - START
 
 
 def test_each_revision_has_the_author_and_message_of_its_command():
@@ -179,7 +179,7 @@ def test_revisions_from_before_the_upgrade_have_no_time_or_author():
     member.write_at(1)
     old = member.write_at(2, count=2)
     assert member.at(2) == [None]
-    assert member.timeline().oldest_ms is None
+    assert member.revision_times().oldest_ms is None
     assert member.store.get(b"mapplied")[0] == 4
     member.is_stamped, member.now = True, 10
     member.apply()

@@ -141,4 +141,7 @@ def test_the_reserve_lowers_no_limit_and_leaves_files_for_the_node(
     limits = application.raise_file_limit(Limits())
     assert limits.max_connections == connections
     assert limits.max_reserve_connections >= 64
-    assert files - connections - limits.max_reserve_connections - limits.max_on_probation >= kept
+    assert (
+        files - connections - limits.max_reserve_connections - limits.max_overflow_connections
+        >= kept
+    )

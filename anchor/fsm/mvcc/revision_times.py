@@ -41,7 +41,7 @@ class _Span(NamedTuple):
     last: int
 
 
-class Timeline:
+class RevisionTimes:
     """The times of a store's readable revisions. The store must not change while this is used.
 
     Times from ``oldest_ms`` to ``newest_ms`` have a revision. ``oldest_ms`` is None if no revision

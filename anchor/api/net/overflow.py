@@ -2,10 +2,10 @@
 
 A connection counts for its address until a certificate or a token names a user. Several clients may
 share an address, behind a proxy or on loopback, so a connection that
-:mod:`anchor.conventions.client_limits` rejects is first put *on probation* (``connections.py``). It
-may do its TLS handshake and send one request. If that names a user who holds little, the connection
-is admitted. If it is a probe, it is served, and the connection is closed. Any other request is
-rejected.
+:mod:`anchor.conventions.client_limits` rejects first becomes an *overflow connection*
+(``connections.py``). It may do its TLS handshake and send one request. If that names a user who
+holds little, the connection is admitted. If it is a probe, it is served, and the connection is
+closed. Any other request is rejected.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class ClientIdentifier:
 
         Returns None if the client has disconnected. Raises OSError.
         """
-        if connection.is_on_probation:
+        if connection.is_overflow:
             received = _await_head(connection, received)
         elif self._access.is_open:
             return received
@@ -61,7 +61,7 @@ class ClientIdentifier:
         connection = client.connection
         if not connection.is_identified:
             self._identify(connection, token)
-        return not connection.is_on_probation or name in _GRPC_PROBES
+        return not connection.is_overflow or name in _GRPC_PROBES
 
     def _identify(self, connection: Connection, token: bytes | None) -> None:
         if token or connection.user:
@@ -70,7 +70,7 @@ class ClientIdentifier:
                 connection.is_identified = True
                 self._connections.admit(connection, client_name(caller.name, connection.host))
                 return
-        if connection.is_on_probation:  # others may have closed theirs meanwhile
+        if connection.is_overflow:  # others may have closed theirs meanwhile
             self._connections.admit(connection, connection.client)
 
 
@@ -83,7 +83,7 @@ def as_last_request(received: bytes, probe_paths: set[bytes]) -> bytes | None:
 
 
 def _await_head(connection: Connection, received: bytes) -> bytes:
-    """Read a request head, or as much of it as arrives before the probation ends."""
+    """Read a request head, or as much of it as arrives before the overflow connection expires."""
     connection.sending = False
     try:
         while _HEAD_END not in received and len(received) < MAX_HEAD_BYTES:

@@ -44,7 +44,7 @@ class StageHistory:
         seconds[self._default] += end - start
 
 
-class Timeline:
+class WaitRecorder:
     """Follows one replica, which must be run at least every ``heartbeat_seconds``."""
 
     def __init__(
