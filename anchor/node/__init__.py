@@ -21,6 +21,7 @@ The files
 ``peer_handler.py``  passes the messages of other nodes to those components
 ``store.py``         the parts that the APIs use
 ``work_loop.py``     drives the replica, and knows whether the node is serving
+``machine.py``       times the state machine, and handles its errors
 ``log_sync.py``      syncs the log without blocking the event loop
 ``consistency.py``   the consistency levels of a read
 ``inspection.py``    collects a report from every member

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.node.events import Events
-    from anchor.node.recorders.timing import TimedMachine
+    from anchor.node.machine import NodeMachine
     from anchor.node.snapshots.receiving import SnapshotInbox
     from anchor.node.snapshots.snapshots import Thresholds
     from anchor.raft import Member, Raft
@@ -44,7 +44,7 @@ class NodeDependencies:
 
     directory: DataDirectory
     raft: Raft
-    machine: TimedMachine
+    machine: NodeMachine
     transport: Transport
     local_member: Member
     origin: int

@@ -17,13 +17,13 @@ from anchor.backup.scheduled.host import BackupOptions
 from anchor.fsm import Compact, FsmError
 from anchor.node.dependencies import JoinOptions, NodeDependencies
 from anchor.node.events import Events
+from anchor.node.machine import NodeMachine
 from anchor.node.membership import stale_directory
 from anchor.node.membership.bootstrap_expect import cluster_id_of
 from anchor.node.membership.corruption_check import divergence_message
 from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.node import TICKS_PER_HEARTBEAT, Fatal, Node
 from anchor.node.peer_handler import PeerHandler
-from anchor.node.recorders.timing import TimedMachine
 from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.node.snapshots.snapshots import Thresholds
 from anchor.raft import Member, Options, Raft
@@ -132,7 +132,7 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
         _resume_bootstrap(directory, events)
     if (reason := unsupported_protocol_message(latest_configuration(directory.log)[0])) is not None:
         raise StorageError(reason)
-    machine = TimedMachine(directory.state, ENTRIES_PER_STATE_WRITE)
+    machine = NodeMachine(directory.state, ENTRIES_PER_STATE_WRITE)
     replay_to_mark(directory, machine)
     machine.on_failure = partial(_stop_before_failed_entry, directory, machine)
     raft = Raft(
@@ -192,7 +192,7 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
 
 
 def _stop_before_failed_entry(
-    directory: DataDirectory, machine: TimedMachine, error: Exception, committed_index: int
+    directory: DataDirectory, machine: NodeMachine, error: Exception, committed_index: int
 ) -> None:
     """Make all entries before the one that failed durable, and raise an FsmError that names it.
 

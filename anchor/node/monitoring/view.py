@@ -12,11 +12,11 @@ if TYPE_CHECKING:
     from anchor.node.black_holes import BlackHoleGuard
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.events import Events
+    from anchor.node.machine import NodeMachine
     from anchor.node.membership.membership import Membership
     from anchor.node.monitoring.apply_stall import ApplyStall
     from anchor.node.monitoring.stats import NodeStats
     from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
-    from anchor.node.recorders.timing import TimedMachine
     from anchor.node.snapshots.snapshots import SnapshotManager
     from anchor.node.watch.fan_out import WatchHub
     from anchor.raft import Raft
@@ -30,7 +30,7 @@ class NodeView(NamedTuple):
 
     raft: Raft
     replica: Replica
-    machine: TimedMachine
+    machine: NodeMachine
     log: RocksLog
     transport: Transport
     events: Events

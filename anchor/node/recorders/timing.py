@@ -1,6 +1,6 @@
-"""Times commits, applies and fsyncs per batch, and measures event-loop lag.
+"""Times commits and fsyncs per batch, and measures event-loop lag.
 
-The log and the state machine have no clock, so they are timed from outside.
+The log has no clock, so it is timed from outside.
 """
 
 from __future__ import annotations
@@ -12,16 +12,11 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted
-from anchor.event_loop.internal_errors import report
-from anchor.fsm import StateMachine
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterator
 
-    from anchor.fsm import AppliedEntry, BatchOutcome, StateStore
-    from anchor.fsm.apply.history import StagedHistory
     from anchor.node.events import Events
-    from anchor.node.recorders.waits import WaitRecorder
 
 
 BUCKETS_PER_DOUBLING = 4
@@ -114,53 +109,6 @@ class CommitTimer:
     def committed(self, index: int) -> None:
         while self._pending and self._pending[0][0] <= index:
             self.durations.add(self._clock() - self._pending.popleft()[1])
-
-
-class TimedMachine(StateMachine):
-    """A state machine that measures how long applying takes, and reports its failures."""
-
-    def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
-        self.commits = CommitTimer()
-        self.durations = Histogram()
-        self.waits: WaitRecorder | None = None
-        # Called with the error of a failed ``apply``, and the last index. It may raise another.
-        self.on_failure: Callable[[Exception, int], None] | None = None
-        self._preparing_seconds = 0.0
-        super().__init__(store, entries_per_write)
-
-    def prepare(self, entries: Sequence[AppliedEntry]) -> None:
-        started_at = time.monotonic()
-        super().prepare(entries)
-        self._preparing_seconds += self._seconds_since(started_at)
-
-    def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
-        if not entries:
-            return []
-        self.commits.committed(entries[-1].index)
-        started_at = time.monotonic()
-        try:
-            outcomes = super().apply(entries)
-        except Exception as error:
-            on_failure, self.on_failure = self.on_failure, None  # It may call ``apply`` again.
-            if on_failure is not None:
-                on_failure(error, entries[-1].index)
-            raise
-        self.durations.add(self._preparing_seconds + self._seconds_since(started_at))
-        self._preparing_seconds = 0.0
-        return outcomes
-
-    def _notify_listeners(self, history: StagedHistory) -> None:
-        try:
-            super()._notify_listeners(history)
-        except Exception as error:  # noqa: BLE001 - they serve only reads, which rebuild them
-            self.listeners.clear()
-            report("updating a read cache", error)
-
-    def _seconds_since(self, started_at: float) -> float:
-        now = time.monotonic()
-        if self.waits is not None:
-            self.waits.applied(started_at, now)
-        return now - started_at
 
 
 class SyncTimer:

@@ -14,9 +14,9 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import encode_batch, encode_put
 from anchor.node.dependencies import JoinOptions
 from anchor.node.events import Events
+from anchor.node.machine import NodeMachine
 from anchor.node.membership import single_node
 from anchor.node.membership.single_node import CLAIM_TTL_SECONDS, SingleNodeGuard, Step, next_step
-from anchor.node.recorders.timing import TimedMachine
 from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
 from anchor.storage import DataDirectory
@@ -40,7 +40,7 @@ class World:
         self.raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
         self.transport = SimpleNamespace(claim=None, set_cluster_id=lambda _id: None)
         self.events = Events()
-        self.machine = TimedMachine(directory.state)
+        self.machine = NodeMachine(directory.state)
         self.local = Member("n1", "n1:1", incarnation=directory.identity.incarnation)
         deps: Any = SimpleNamespace(
             raft=self.raft,

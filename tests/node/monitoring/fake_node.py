@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 from anchor.backup.scheduled.failures import BackupFailures
 from anchor.backup.scheduled.host import BackupOptions
 from anchor.node.events import Events
+from anchor.node.machine import NodeMachine
 from anchor.node.monitoring.health import Check, run_checks
 from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
-from anchor.node.recorders.timing import TimedMachine
 from anchor.storage.log.rocks_log import LogSizes
 from tests.replica.replicas import DictStore, World
 
@@ -30,7 +30,7 @@ class FakeNode:
         self.replica = self.world.elect("n1")
         self.raft: Any = self.replica.raft
         self.events = Events()
-        self.machine = TimedMachine(DictStore())
+        self.machine = NodeMachine(DictStore())
         self.log = SimpleNamespace(first_index=lambda: 1, sizes=LogSizes())
         self.transport = SimpleNamespace(
             connected=lambda member_id: member_id not in self.world.cut,

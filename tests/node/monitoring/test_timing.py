@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from anchor.node.events import Events
+from anchor.node.machine import NodeMachine
 from anchor.node.recorders.timing import (
     WARNING_INTERVAL_SECONDS,
     CommitTimer,
     LoopLag,
     SyncTimer,
-    TimedMachine,
 )
 from anchor.raft import Entry, EntryKind
 from tests.fsm.stores import DictStore
@@ -58,7 +58,7 @@ def test_overwritten_entries_are_not_timed(clock: Clock) -> None:
 
 
 def test_apply_records_both_commit_and_apply_times() -> None:
-    machine = TimedMachine(DictStore())
+    machine = NodeMachine(DictStore())
     machine.commits.written(1, 3)
     assert machine.apply([]) == []
     assert machine.durations.count == 0
