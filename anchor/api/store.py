@@ -55,7 +55,7 @@ def with_authorization(
 
     access = AccessPolicy(store.state.access_records, policy, is_other_member)
     authorizer = Authorizer(store, access, timeout_seconds)
-    store.admin.events.on_join = authorizer.audit_join
+    store.admin.events.audit_joins_with(authorizer.audit_join)
     ownership = SessionOwnership(store, authorizer)
     auditor = ReadAuditor(store, authorizer, audited_prefixes) if audited_prefixes else None
     source = auditor.store if auditor else store

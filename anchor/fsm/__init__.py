@@ -22,7 +22,7 @@ The caller's duties, in order
    cheaply, every ``entries_per_write`` entries. In the second case, call ``flush`` before other
    code reads or copies the store. A store that lags is harmless, because the log is replayed.
    ``prepare`` may execute entries before they are committed, without visible effect, which leaves
-   ``apply`` little to do. A caller with an event loop sets ``max_apply_bytes`` and ``may_pause``.
+   ``apply`` little to do. A caller with an event loop calls ``limit_apply`` first.
    Then ``apply`` may return fewer outcomes than entries, or none, and the caller passes the
    remaining entries again.
 4. **Treat** :class:`FsmError` **as fatal.** It means that this member cannot apply the log (a

@@ -116,12 +116,18 @@ class StateMachine(KeyReader):
         # The cost of all applied entries: their payloads, and the records replaced or compacted.
         self.work_bytes = 0
         self.purge_steps = 0  # how often revoked keys have been purged
-        # ``apply`` stops after the entry with which it has replaced or compacted more than this.
-        self.max_apply_bytes = float("inf")
-        # Whether ``apply`` may spread a large entry over several calls.
-        self.may_pause = False
+        self._max_apply_bytes = float("inf")
+        self._may_pause = False
         self._live = LiveKeys(store, {})  # Watchers may hold it across a ``load``.
         self.load(store)
+
+    def limit_apply(self, max_bytes: float = float("inf"), *, may_pause: bool = False) -> None:
+        """Bound the work of each call of ``apply``.
+
+        It stops after the entry with which it has replaced or compacted more than ``max_bytes``.
+        With ``may_pause``, it may spread a large entry over several calls.
+        """
+        self._max_apply_bytes, self._may_pause = max_bytes, may_pause
 
     def load(self, store: StateStore) -> None:
         """Replace all state with that of ``store``, as after installing a snapshot."""
@@ -314,9 +320,8 @@ class StateMachine(KeyReader):
         """Atomically apply ``entries``, which must follow the last applied one.
 
         Returns an outcome for each command entry and None for the others. If an entry cannot be
-        applied (FsmError) or the store raises, nothing changes. Entries beyond ``max_apply_bytes``
-        are not applied and have no outcome. With ``may_pause``, a call may apply nothing and return
-        no outcome: call it again with the same entries.
+        applied (FsmError) or the store raises, nothing changes. After ``limit_apply``, a call may
+        apply only the first entries, or none. The others have no outcome: pass them again.
         """
         if not entries:
             return []
@@ -329,7 +334,7 @@ class StateMachine(KeyReader):
         try:
             if unstaged := entries[len(staged.entries) :]:
                 self._extend(staged, unstaged)
-            if self.may_pause and staged.history.is_large and self._pauses < LARGE_ENTRY_PAUSES:
+            if self._may_pause and staged.history.is_large and self._pauses < LARGE_ENTRY_PAUSES:
                 self._pause(staged)
                 return []
             staged.history.complete()
@@ -340,7 +345,7 @@ class StateMachine(KeyReader):
         except PurgeNeededError:
             self._sessions.undo()
             self._awaits_purge = True
-            return [] if self.may_pause else self._apply_after_purge(entries)
+            return [] if self._may_pause else self._apply_after_purge(entries)
         except BaseException:
             self._sessions.undo()
             raise
@@ -400,10 +405,10 @@ class StateMachine(KeyReader):
 
     def _is_full(self, history: StagedHistory) -> bool:
         """Return whether the next entry must wait for another call."""
-        if history.work_bytes > self.max_apply_bytes:
+        if history.work_bytes > self._max_apply_bytes:
             return True
         # After a revocation, the next entry may have to await the purge.
-        return self.may_pause and (history.is_large or history.revoked_at > 0)
+        return self._may_pause and (history.is_large or history.revoked_at > 0)
 
     def _new_staged(self) -> StagedEntries:
         grace, has_more = self._grace, self.has_more_to_expire

@@ -59,7 +59,7 @@ class ReplayMachine(StateMachine):
         super().__init__(store)
         self._staged_type = partial(_ReplayedEntries, keeps_history=keeps_history)
         self._last_revision = NO_LIMIT
-        self.max_apply_bytes = GROUP_BYTES
+        self.limit_apply(GROUP_BYTES)
 
     def replay(self, entries: Sequence[AppliedEntry], last_revision: int = NO_LIMIT) -> int:
         """Apply the entries before the first that exceeds ``last_revision``; return their count."""
@@ -81,7 +81,7 @@ class ReplayMachine(StateMachine):
 
     def _extend(self, staged: StagedEntries, entries: Sequence[AppliedEntry]) -> None:
         for position, entry in enumerate(entries):
-            if staged.history.work_bytes > self.max_apply_bytes:
+            if staged.history.work_bytes > self._max_apply_bytes:
                 return
             staged.append(entry)
             if staged.revision > self._last_revision:

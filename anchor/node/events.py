@@ -61,8 +61,15 @@ class Events:
         }
         self._changed = Flag()
         self._ended = False
-        # Called with a member's id, its peer address and what it did, for the audit log.
-        self.on_join: Callable[[str, str, str], None] = lambda _id, _address, _action: None
+        self._audit_join: Callable[[str, str, str], None] = lambda _id, _address, _action: None
+
+    def audit_joins_with(self, audit: Callable[[str, str, str], None]) -> None:
+        """Pass the arguments of each later ``report_join`` to this function."""
+        self._audit_join = audit
+
+    def report_join(self, member_id: str, peer_address: str, action: str) -> None:
+        """Record in the audit log, if there is one, that a member has joined or moved."""
+        self._audit_join(member_id, peer_address, action)
 
     def emit(self, kind: Kind, message: str, level: int = logging.INFO, **fields: object) -> None:
         """Record an event, log it and wake its subscribers. Never switches greenlets."""

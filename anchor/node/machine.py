@@ -27,11 +27,18 @@ class NodeMachine(StateMachine):
     def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
         self.commits = CommitTimer()
         self.durations = Histogram()
-        self.waits: WaitRecorder | None = None
-        # Called with the error of a failed ``apply``, and the last index. It may raise another.
-        self.on_failure: Callable[[Exception, int], None] | None = None
+        self._waits: WaitRecorder | None = None
+        self._on_failure: Callable[[Exception, int], None] | None = None
         self._preparing_seconds = 0.0
         super().__init__(store, entries_per_write)
+
+    def record_waits_in(self, waits: WaitRecorder) -> None:
+        """Report each period of applying to this recorder."""
+        self._waits = waits
+
+    def on_next_failure(self, handler: Callable[[Exception, int], None]) -> None:
+        """Pass the next error of ``apply`` and its last index to ``handler``, which may raise."""
+        self._on_failure = handler
 
     def prepare(self, entries: Sequence[AppliedEntry]) -> None:
         started_at = time.monotonic()
@@ -46,7 +53,7 @@ class NodeMachine(StateMachine):
         try:
             outcomes = super().apply(entries)
         except Exception as error:
-            on_failure, self.on_failure = self.on_failure, None  # It may call ``apply`` again.
+            on_failure, self._on_failure = self._on_failure, None  # It may call ``apply`` again.
             if on_failure is not None:
                 on_failure(error, entries[-1].index)
             raise
@@ -63,6 +70,6 @@ class NodeMachine(StateMachine):
 
     def _seconds_since(self, started_at: float) -> float:
         now = time.monotonic()
-        if self.waits is not None:
-            self.waits.applied(started_at, now)
+        if self._waits is not None:
+            self._waits.applied(started_at, now)
         return now - started_at

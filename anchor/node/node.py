@@ -165,6 +165,7 @@ class Node:
         )
         loop = WorkLoop(self.replica, signal, deps.tick_seconds, self._on_applied, self._on_fatal)
         self.loop = loop
+        deps.machine.record_waits_in(loop.waits)
         self.wan_pipelining = WanPipelining(
             self.replica, deps.transport, (writes, reads, lease_reads)
         )

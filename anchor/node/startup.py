@@ -134,7 +134,7 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
         raise StorageError(reason)
     machine = NodeMachine(directory.state, ENTRIES_PER_STATE_WRITE)
     replay_to_mark(directory, machine)
-    machine.on_failure = partial(_stop_before_failed_entry, directory, machine)
+    machine.on_next_failure(partial(_stop_before_failed_entry, directory, machine))
     raft = Raft(
         settings.node_id,
         directory.log,

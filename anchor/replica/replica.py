@@ -149,8 +149,7 @@ class Replica:
         """
         self.raft = raft
         self.machine = machine
-        machine.max_apply_bytes = MAX_WORK_BYTES
-        machine.may_pause = True
+        machine.limit_apply(MAX_WORK_BYTES, may_pause=True)
         self.writes = WriteQueue(
             origin,
             max_rounds=ROUNDS_IN_FLIGHT,
@@ -184,12 +183,23 @@ class Replica:
         self.planned_protocol = 0
         """The protocol version that the host will propose as soon as all members support it."""
         self._access_version = machine.access_version
-        # Called with the requests that stop queueing, because they now wait for Raft.
-        self.on_dispatch: Callable[[Sequence[Pending]], None] = lambda _waiters: None
-        # Called in each sweep, and before a new leader gets the requests that have waited for it.
-        self.drop_abandoned: Callable[[], None] = lambda: None
+        self._on_dispatch: Callable[[Sequence[Pending]], None] = lambda _waiters: None
+        self._drop_abandoned: Callable[[], None] = lambda: None
         self._dispatched_term = 0
         self.trusts_leases = True  # False if another voter could elect a leader within a lease
+
+    def track_requests(
+        self,
+        *,
+        on_dispatch: Callable[[Sequence[Pending]], None],
+        drop_abandoned: Callable[[], None],
+    ) -> None:
+        """Register the callbacks of the component that submits requests.
+
+        ``on_dispatch`` gets the requests that stop queueing, because they now wait for Raft.
+        ``drop_abandoned`` runs in each sweep, and before a new leader gets the waiting requests.
+        """
+        self._on_dispatch, self._drop_abandoned = on_dispatch, drop_abandoned
 
     def receive(self, message: Message) -> None:
         """Process a member's message. Raises InvalidMessage without changing any state."""
@@ -212,7 +222,7 @@ class Replica:
 
         ``now`` must come from the same clock as the waiters' deadlines.
         """
-        self.drop_abandoned()
+        self._drop_abandoned()
         self.expire(now)
         self.reads.recheck_above(self.raft.commit_index)
         self.back_pressure.measure()
@@ -315,7 +325,7 @@ class Replica:
         if index <= self.machine.applied_index:
             waiter.resolve(None)
         else:
-            self.on_dispatch((waiter,))
+            self._on_dispatch((waiter,))
             self.reads.add_confirmed(waiter, index)
 
     def set_max_rounds(self, max_rounds: int) -> None:
@@ -540,7 +550,7 @@ class Replica:
             return
         if term != self._dispatched_term:
             self._dispatched_term = term
-            self.drop_abandoned()
+            self._drop_abandoned()
             self.writes.needs_dispatch = self.reads.needs_dispatch = True
         if self.writes.needs_dispatch and self._may_dispatch_writes():
             self._dispatch_writes(term, leader_id)
@@ -561,7 +571,7 @@ class Replica:
         if not batches:
             return
         for batch in batches:
-            self.on_dispatch(batch.waiters)
+            self._on_dispatch(batch.waiters)
         if self._access_version:
             stamp_auth_revision(batches, self._access_version)
         if leader_id == self.raft.id:
@@ -571,7 +581,7 @@ class Replica:
 
     def _dispatch_reads(self, term: int, leader_id: str) -> None:
         for request in self.reads.take_due((term, leader_id)):
-            self.on_dispatch(request.waiters)
+            self._on_dispatch(request.waiters)
             if leader_id == self.raft.id:
                 self._request_read_index(partial(self._on_local_read_index, request.number))
             else:

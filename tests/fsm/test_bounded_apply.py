@@ -21,7 +21,7 @@ def test_apply_stops_after_the_entry_that_exceeds_the_limit() -> None:
     bounded, unbounded = StateMachine(DictStore()), StateMachine(DictStore())
     unbounded.apply([*setup, *deletions])
     bounded.apply(setup)
-    bounded.max_apply_bytes = 1500
+    bounded.limit_apply(1500)
     assert len(bounded.apply(deletions)) == 2
     assert bounded.get(b"c") is not None
     assert len(bounded.apply(deletions[2:])) == 1
@@ -32,6 +32,6 @@ def test_one_compaction_of_many_small_records_uses_up_the_budget() -> None:
     machine, last = StateMachine(DictStore()), 2 * MAX_TRIMMED_RECORDS
     machine.apply([entry(1, EntryKind.COMMAND, encode_batch(0, 0, []) + revisions_suffix(1))])
     machine.apply([command(index, put(b"k", b"v")) for index in range(2, last + 1)])
-    machine.max_apply_bytes = MAX_WORK_BYTES
+    machine.limit_apply(MAX_WORK_BYTES)
     batch = encode_batch(0, 0, [encode_command(Compact(machine.revision))])
     assert len(machine.apply([entry(last + n, EntryKind.COMMAND, batch) for n in (1, 2)])) == 1

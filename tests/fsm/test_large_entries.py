@@ -37,7 +37,7 @@ def filled(lifetime: Lifetime | None, *, may_pause: bool) -> tuple[StateMachine,
     """Return a state machine with one lease and all of ``KEYS``, and its store."""
     store = DictStore()
     machine = StateMachine(store)
-    machine.may_pause = may_pause
+    machine.limit_apply(may_pause=may_pause)
     puts = [Transaction(success=(Put(key, b"value", lifetime),)) for key in KEYS]
     lease = OpenSession(60_000, TOKEN, 10, LEASE)
     machine.apply([entry_of(1, lease, *puts, has_revisions=True)])

@@ -42,7 +42,7 @@ def test_backup_and_replay_give_the_original_state_and_digest(rng, keeps_history
         store, machine = from_backup(
             records, compacted, separates=separates, keeps_history=keeps_history
         )
-        machine.max_apply_bytes = rng.choice((100, 10**6))
+        machine.limit_apply(rng.choice((100, 10**6)))
         assert machine.replay(original.log[count:]) == len(original.log) - count
         assert machine.digest == original.machine.digest
         assert machine.compacted == original.machine.compacted

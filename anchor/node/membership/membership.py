@@ -181,15 +181,17 @@ class Membership:
         for member_id in sorted(configuration.members.keys() - before.members.keys()):
             if before.members:
                 self._record_event(f"{member_id} is now a member")
-                self._events.on_join(member_id, configuration.members[member_id].address, "joined")
+                self._events.report_join(
+                    member_id, configuration.members[member_id].address, "joined"
+                )
         for member_id in sorted(configuration.members.keys() & before.members.keys()):
             old, new = before.members[member_id], configuration.members[member_id]
             if old.address != new.address:
                 self._record_event(f"{member_id} moved to {new.address}")
-                self._events.on_join(member_id, new.address, f"moved from {old.address}")
+                self._events.report_join(member_id, new.address, f"moved from {old.address}")
             if old.incarnation != new.incarnation:
                 self._record_event(f"{member_id} has a new data directory")
-                self._events.on_join(member_id, new.address, "joined with a new data directory")
+                self._events.report_join(member_id, new.address, "joined with a new data directory")
         for member_id in sorted(removed):
             self._record_event(f"{member_id} is no longer a member")
         for member_id in sorted(configuration.voters - before.voters):

@@ -91,8 +91,7 @@ class RequestPipeline:
         )
         self._completed_writes = CompletionQueue(self._complete_writes, loop.waits.split_write)
         self._completed_reads = CompletionQueue(self._complete_reads, loop.waits.split_read)
-        self._replica.on_dispatch, self._machine.waits = mark_sent, loop.waits
-        self._replica.drop_abandoned = self._drop_abandoned
+        self._replica.track_requests(on_dispatch=mark_sent, drop_abandoned=self._drop_abandoned)
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or a NodeError."""

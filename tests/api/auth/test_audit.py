@@ -50,7 +50,7 @@ def messages(events: Events, kind: str) -> list[str]:
 @pytest.mark.parametrize("is_secure", [True, False])
 def test_a_join_is_audited_while_authorization_is_on(store: NodeStore, *, is_secure: bool) -> None:
     with_authorization(store, Policy(is_secure=is_secure), 1.0)
-    store.admin.events.on_join("node4", "10.0.0.4:7001", "joined")
+    store.admin.events.report_join("node4", "10.0.0.4:7001", "joined")
     expected = ["the node node4 at 10.0.0.4:7001: joined"] if is_secure else []
     assert messages(store.admin.events, "audit") == expected
 

@@ -80,7 +80,8 @@ def test_no_result_or_read_depends_on_the_progress_of_the_purge(seed, monkeypatc
     rng = random.Random(seed)
     stores = DictStore(), DictStore(), DictStore()
     at_once, eager, lazy = (StateMachine(store, 3) for store in stores)
-    lazy.may_pause, clock_ms, log = seed % 2 == 0, 1, []
+    lazy.limit_apply(may_pause=seed % 2 == 0)
+    clock_ms, log = 1, []
     for _ in range(60):
         entries = []
         for index in range(at_once.applied_index + 1, at_once.applied_index + rng.randint(2, 4)):
@@ -155,7 +156,7 @@ def test_a_failed_step_is_repeated():
 def test_a_range_that_ends_before_the_revoked_keys_does_not_wait_for_their_purge():
     machine, _ = with_large_lease(bytes(400_000))
     machine.apply([entry(2, Write(b"0", b""), CloseSession(1))])
-    machine.may_pause = True
+    machine.limit_apply(may_pause=True)
     assert [key for key, _ in machine.get_range((b"0", b"1"), machine.revision)] == [b"0"]
     assert machine.apply([entry(3, Transaction(success=(DeleteRange(b"0", b"1"),)))])
     assert (machine.get(b"0"), machine.purge_steps) == (None, 0)
