@@ -2,7 +2,7 @@
 
 - Syntax: ``addresses``, ``durations``, ``points`` in history, ``key_paths`` in URLs, and the
   ``messages`` of writes.
-- Output: ``text`` and ``units``.
+- Output: ``text``, ``units`` and the ``warning_limiter``.
 - Numbers and errors in the APIs: ``revisions``, ``numeric_id``, ``defaults`` and ``effects``.
 - Cluster rules: ``quorum`` counts tolerated failures, and ``client_limits`` shares out a limit.
 - Compatibility: ``protocols`` lists the features of each version of the peer protocol.

@@ -5,10 +5,13 @@ from __future__ import annotations
 import errno
 import logging
 import time
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
 from gevent.server import StreamServer
+
+from anchor.conventions.warning_limiter import WarningLimiter
 
 if TYPE_CHECKING:
     from gevent.socket import socket
@@ -28,7 +31,9 @@ class Acceptor(StreamServer):
     If accept fails for that reason, it logs a rate-limited warning instead of a traceback.
     """
 
-    _warned_at = -_WARNING_INTERVAL_SECONDS
+    @cached_property
+    def _warnings(self) -> WarningLimiter:
+        return WarningLimiter(_WARNING_INTERVAL_SECONDS)
 
     def accept(self) -> tuple[socket, Any]:
         """Accept one connection, if there is one. Raises OSError."""
@@ -48,9 +53,7 @@ class Acceptor(StreamServer):
             raise _ExhaustedError from None
 
     def _warn(self, error: OSError) -> None:
-        now = time.monotonic()
-        if now - self._warned_at >= _WARNING_INTERVAL_SECONDS:
-            self._warned_at = now
+        if self._warnings.allow(time.monotonic()):
             _log.warning(
                 "cannot accept connections: %s; raise the open file limit (ulimit -n, or "
                 "LimitNOFILE in systemd)",

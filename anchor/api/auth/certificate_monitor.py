@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-import math
 import time
 from typing import TYPE_CHECKING
 
 import gevent
 
 from anchor.conventions.text import counted
+from anchor.conventions.warning_limiter import WarningLimiter
 from anchor.node.monitoring.metrics import family
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ class CertificateMonitor:
     def __init__(self, credentials: Credentials, events: Events) -> None:
         self._credentials = credentials
         self._events = events
-        self._warned_at = -math.inf
+        self._warnings = WarningLimiter(_REPEAT_SECONDS)
 
     def status(self) -> dict[str, object]:
         """Return the additional fields of ``/status``."""
@@ -50,10 +50,8 @@ class CertificateMonitor:
     def poll(self) -> None:
         """Warn if the certificate expires soon and the last warning is a day old."""
         days = self._credentials.days_left
-        now = time.monotonic()
-        if days > WARNING_DAYS or now - self._warned_at < _REPEAT_SECONDS:
+        if days > WARNING_DAYS or not self._warnings.allow(time.monotonic()):
             return
-        self._warned_at = now
         expiring = self._credentials.current.first_to_expire
         left = counted(round(days), "day")
         if expiring.is_ca:

@@ -9,13 +9,14 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
+from anchor.conventions.warning_limiter import WarningLimiter
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 _log = logging.getLogger("anchor.api")
 
 REPEAT_SECONDS = 3600.0
-MAX_ADDRESSES = 1000
 
 
 class PermissiveModeWarner:
@@ -24,17 +25,12 @@ class PermissiveModeWarner:
     def __init__(self, shortcoming: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._shortcoming = shortcoming
         self._clock = clock
-        self._next_warning_at: dict[str, float] = {}  # by address, least recently warned first
+        self._warnings = WarningLimiter(REPEAT_SECONDS)
 
     def warn(self, address: str) -> None:
         """Log a warning about this address, unless one was logged in the last hour."""
-        now = self._clock()
-        if now < self._next_warning_at.get(address, now):
+        if not self._warnings.allow(self._clock(), address):
             return
-        self._next_warning_at.pop(address, None)
-        self._next_warning_at[address] = now + REPEAT_SECONDS
-        if len(self._next_warning_at) > MAX_ADDRESSES:
-            del self._next_warning_at[next(iter(self._next_warning_at))]
         _log.warning(
             "%s %s yet: it will be rejected once no node is permissive", address, self._shortcoming
         )

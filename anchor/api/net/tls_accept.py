@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.api.net.permissive_warnings import PermissiveModeWarner
+from anchor.conventions.warning_limiter import WarningLimiter
 from anchor.security.credentials import RELOAD_SECONDS
 from anchor.security.tls import RECORD_BYTES
 from anchor.security.tls_handshake import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
@@ -34,7 +35,7 @@ class TlsAcceptor:
     def __init__(self, credentials: Credentials, address: str, *, is_permissive: bool) -> None:
         self._credentials = credentials
         self._is_permissive = is_permissive
-        self._next_warning_at = 0.0
+        self._warnings = WarningLimiter(_WARNING_SECONDS)
         self._plaintext_warner = PermissiveModeWarner("does not use TLS")
         # Clients, including released ones, recognize the start of this text.
         line = f"this port speaks TLS: https://{address}\n".encode()
@@ -105,8 +106,7 @@ class TlsAcceptor:
     def _log_failure(self, connection: Connection, error: ssl.SSLError) -> None:
         """Warn of a rejected certificate, because the alert does not give the client the reason."""
         now = time.monotonic()
-        if isinstance(error, ssl.SSLCertVerificationError) and now >= self._next_warning_at:
-            self._next_warning_at = now + _WARNING_SECONDS
+        if isinstance(error, ssl.SSLCertVerificationError) and self._warnings.allow(now):
             reason = error.verify_message
             if error.verify_code in _NO_ISSUER:
                 reason = "its CA is not trusted, or an intermediate certificate is missing"

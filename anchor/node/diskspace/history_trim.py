@@ -15,6 +15,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from anchor.conventions.units import format_size
+from anchor.conventions.warning_limiter import WarningLimiter
 from anchor.fsm import Compact, encode_command
 from anchor.replica.errors import NodeError, Overloaded
 from anchor.storage.disk_space import COMPACTIONS_BYTES, UNLIMITED_BYTES
@@ -64,12 +65,13 @@ class HistoryTrimmer:
         self._events = events
         self._dead_bytes = dead_bytes
         self._clock = clock
-        self._next_poll_at = self._next_warning_at = self._requested_at = float("-inf")
+        self._next_poll_at = self._requested_at = float("-inf")
         self._is_proposing = self._was_short = False
         self._majority_spare_bytes = UNLIMITED_BYTES
         self._silent_since: dict[str, float] = {}
         self._compacted = self._skipped = 0  # as of the last check
         self._warning = ""
+        self._limiter = WarningLimiter(WARNING_INTERVAL_SECONDS)
         self.trimmed_at: float | None = None  # the time of the last early compaction
         self.deadline = 0.0  # for the ``replica.writes.Pending`` protocol
 
@@ -151,6 +153,6 @@ class HistoryTrimmer:
                 f"for lack of disk space: {format_size(self._space.free_bytes)} are free here"
             )
         self._compacted, self._was_short = machine.compacted, is_skipped
-        if self._warning and self._clock() >= self._next_warning_at:
+        if self._warning and self._limiter.allow(self._clock()):
             self._events.emit("disk", self._warning, logging.WARNING)
-            self._warning, self._next_warning_at = "", self._clock() + WARNING_INTERVAL_SECONDS
+            self._warning = ""

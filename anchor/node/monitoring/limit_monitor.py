@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from anchor.admission.refusals import Refusals
+from anchor.conventions.warning_limiter import WarningLimiter
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,7 +31,7 @@ class LimitMonitor:
         self._rounded_at = 0.0
         self._clock = clock
         self._sources: list[Callable[[], LimitUse]] = []
-        self._next_warning_at: dict[str, float] = {}
+        self._warnings = WarningLimiter(WARNING_SECONDS)
 
     def register(self, *sources: Callable[[], LimitUse]) -> None:
         """Add limits. Each source is called about once a second, and must not block."""
@@ -65,8 +66,4 @@ class LimitMonitor:
             _log.warning("this node has %s", self.overload())
 
     def _may_warn(self, subject: str) -> bool:
-        now = self._clock()
-        if now < self._next_warning_at.get(subject, now):
-            return False
-        self._next_warning_at[subject] = now + WARNING_SECONDS
-        return True
+        return self._warnings.allow(self._clock(), subject)

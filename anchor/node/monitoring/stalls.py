@@ -31,6 +31,7 @@ import gevent
 from gevent.monkey import get_original
 
 from anchor.conventions.text import counted
+from anchor.conventions.warning_limiter import WarningLimiter
 from anchor.event_loop import permanent
 from anchor.event_loop.internal_errors import observe
 
@@ -114,7 +115,7 @@ class StallMonitor:
         self._sample = (0.0, "")  # an iteration, and the code that ran in it
         self._collection_began = 0.0
         self._collection = (0.0, "")  # an iteration, and a long garbage collection in it
-        self._next_log = 0.0
+        self._warnings = WarningLimiter(LOG_INTERVAL_SECONDS)
 
     def start(self) -> None:
         self._polled_at, self._polled_at_tick = self._cpu_clock(), self._tick_clock()
@@ -165,8 +166,7 @@ class StallMonitor:
             with suppress(ValueError):  # only the main thread can handle signals
                 signal.signal(_SAMPLE_SIGNAL, self._record_stack)
                 permanent.start_thread(partial(observe, "sampling stalls", self._run_sampler))
-        if seconds >= WARNING_SECONDS and now >= self._next_log:
-            self._next_log = now + LOG_INTERVAL_SECONDS
+        if seconds >= WARNING_SECONDS and self._warnings.allow(now):
             sampled, code = self._collection if self._collection[0] == iteration else self._sample
             where = f", in {code}" if sampled == iteration else ""
             _log.warning("the event loop stalled for %d ms of CPU time%s", seconds * 1000, where)

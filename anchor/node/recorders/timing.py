@@ -12,6 +12,7 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted
+from anchor.conventions.warning_limiter import WarningLimiter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -120,7 +121,7 @@ class SyncTimer:
         self._events = events
         self._slow_seconds = slow_seconds
         self._clock = clock
-        self._quiet_until = float("-inf")
+        self._warnings = WarningLimiter(WARNING_INTERVAL_SECONDS)
         self._slow: list[float] = []  # since the last warning
         self.durations = Histogram()
 
@@ -129,12 +130,11 @@ class SyncTimer:
         self.durations.add(seconds)
         if seconds >= self._slow_seconds:
             self._slow.append(seconds)
-            if self._clock() >= self._quiet_until:
+            if self._warnings.allow(self._clock()):
                 self._warn()
 
     def _warn(self) -> None:
         worst, others = max(self._slow), len(self._slow) - 1
-        self._quiet_until = self._clock() + WARNING_INTERVAL_SECONDS
         self._slow.clear()
         message = f"the disk is slow: syncing the log took {worst:.2f} s"
         if others:
@@ -145,7 +145,7 @@ class SyncTimer:
 class LoopLag(Histogram):
     """A histogram of timer delays. Warns if a delay was long enough for peers to time out."""
 
-    __slots__ = ("_clock", "_events", "_quiet_until", "_warn_seconds")
+    __slots__ = ("_clock", "_events", "_warn_seconds", "_warnings")
 
     def __init__(
         self, events: Events, warn_seconds: float, clock: Callable[[], float] = time.monotonic
@@ -154,11 +154,10 @@ class LoopLag(Histogram):
         self._events = events
         self._warn_seconds = warn_seconds
         self._clock = clock
-        self._quiet_until = float("-inf")
+        self._warnings = WarningLimiter(WARNING_INTERVAL_SECONDS)
 
     def add(self, seconds: float, times: int = 1) -> None:
         super().add(seconds, times)
-        if seconds >= self._warn_seconds and self._clock() >= self._quiet_until:
-            self._quiet_until = self._clock() + WARNING_INTERVAL_SECONDS
+        if seconds >= self._warn_seconds and self._warnings.allow(self._clock()):
             message = f"the event loop ran {seconds:.2f} s late: the process was paused or starved"
             self._events.emit("node", message, logging.WARNING, seconds=round(seconds, 3))
