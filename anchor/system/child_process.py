@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
-PRIORITY = 19
-"""The niceness for the lowest scheduling priority."""
+BACKGROUND_NICENESS = 10
+"""A child gets 10% of a core that it shares with a busy process. At 19, it would starve on 1.4%."""
 EXIT_SECONDS = 10.0  # how long a start waits for the earlier children of the same service
 
 _POLL_SECONDS = 0.2
@@ -42,13 +42,13 @@ _PIPE_BYTES = 1 << 20  # a busy event loop refills the pipe only once per iterat
 # (autogroups, sched(7)), so the session needs a low priority too.
 _PRELUDE = """
 import os, runpy, sys
-priority, path, first_unused, import_setup = sys.argv[1:]
+niceness, path, first_unused, import_setup = sys.argv[1:]
 os.closerange(int(first_unused), 1 << 16)
 os.setsid()
-os.nice(int(priority))
+os.nice(int(niceness))
 try:
     with open("/proc/self/autogroup", "w") as group:
-        group.write(priority)
+        group.write(niceness)
 except OSError:
     pass
 exec(import_setup, {})
@@ -96,10 +96,10 @@ class Worker:
         script: Path,
         settings: Sequence[object] = (),
         *,
-        niceness: int = 0,
+        is_background: bool = False,
         max_blocked: int = 1,
     ) -> None:
-        self.niceness = niceness  # of the next process
+        self._niceness = BACKGROUND_NICENESS if is_background else 0
         self._name = name
         self._script = script
         self._settings = _line(settings)
@@ -157,7 +157,7 @@ class Worker:
             if not self.wait_for_exit(EXIT_SECONDS / self._max_blocked):
                 raise WorkerBlockedError(f"the previous {self._name} process is still blocked")
             try:
-                self._child = ChildProcess(self._script, self._settings, self.niceness)
+                self._child = ChildProcess(self._script, self._settings, self._niceness)
             except OSError as error:
                 raise WorkerError(f"cannot start a process: {error.strerror or error}") from None
         return self._child
@@ -191,10 +191,9 @@ class ChildProcess:
     """
 
     def __init__(self, path: Path, line: bytes, niceness: int) -> None:
-        priority = min(niceness, PRIORITY)
         inherited = dict(enumerate(interpreter.bundle_descriptors(), start=3))
         python, command, environment = interpreter.invocation("-I", "-S")
-        command += ["-c", _PRELUDE, str(priority), str(path)]
+        command += ["-c", _PRELUDE, str(niceness), str(path)]
         command += [str(3 + len(inherited)), interpreter.import_setup(list(inherited))]
         child_stdin, self._input = os.pipe()
         self._output, child_stdout = os.pipe()

@@ -118,7 +118,7 @@ def wait_for_backups(host: Host, node: smoke.Program) -> None:
 
     def is_done() -> bool:
         assert host.accepts_writes()
-        for worker in children(main):  # at its own priority, it would starve on a busy machine
+        for worker in children(main):  # at its own priority, it is slow on a busy machine
             with suppress(OSError):
                 os.setpriority(os.PRIO_PROCESS, worker, 0)
                 Path(f"/proc/{worker}/autogroup").write_text("0")

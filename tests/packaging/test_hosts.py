@@ -74,7 +74,7 @@ def test_the_file_works_on_glibc_2_28(pyz, tmp_path, s3):
 
 
 @on_x86
-@pytest.mark.exclusive  # Other tests starve the emulated backup, which has the lowest priority.
+@pytest.mark.exclusive  # Other tests starve the emulated backup, which has a low priority.
 def test_a_file_for_both_architectures_works_on_both(tmp_path, s3):
     qemu = debian.require_packages("bookworm", "qemu-user-static") / "usr/bin/qemu-aarch64-static"
     packages = ("python=3.11", "libstdcxx", "sysroot_linux-aarch64=2.28")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.system.child_process import ChildProcess
+from anchor.system.child_process import ChildProcess, Worker
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,6 +29,16 @@ def test_slow_reader_does_not_block_the_hub(tmp_path: Path) -> None:
     assert list(child.lines) == [b"200001"]
     child.terminate()
     assert child.wait_for_exit(10.0)
+
+
+@pytest.mark.parametrize(("is_background", "increment"), [(False, 0), (True, 10)])
+def test_only_a_background_worker_has_a_lower_priority(tmp_path, is_background, increment):
+    path = tmp_path / "program.py"
+    path.write_text("import json, os; print(json.dumps({'result': os.nice(0)}))")
+    worker = Worker("test", path, is_background=is_background)
+    niceness = worker.call("run", (), 300.0)
+    worker.close()
+    assert niceness == min(os.nice(0) + increment, 19)
 
 
 def test_child_inherits_no_descriptors(tmp_path: Path) -> None:

@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 RETRY_SECONDS = 600.0  # after a failure, unless the interval is shorter
 PROGRESS_TIMEOUT_SECONDS = 900.0  # the process retries for 5 minutes
-NICENESS = 10  # at the lowest priority, even an empty archive takes 30 s on a busy machine
 
 
 class RestoreCheck:
@@ -112,7 +111,7 @@ class RestoreCheck:
     def _execute(self, timeline: str, sample: StateSample) -> dict[str, str]:
         script = Path(__file__).with_name("restore_worker.py")
         settings = str(self._host.backups.location), str(self._scratch)
-        worker = Worker("restore", script, settings, niceness=NICENESS)
+        worker = Worker("restore", script, settings, is_background=True)
         reserve_bytes = 2 * self._host.directory.reserve_bytes()
         arguments = timeline, sample.log_index, sample.digest.hex(), reserve_bytes
         try:

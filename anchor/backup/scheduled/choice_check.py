@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 # Another cluster may write at any time, but most likely soon after it has appeared.
 MIN_INTERVAL_SECONDS, MAX_INTERVAL_SECONDS = 10.0, 900.0
 TIMEOUT_SECONDS = 300.0
-NICENESS = 10
 
 
 class ChoiceCheck:
@@ -58,7 +57,7 @@ class ChoiceCheck:
 
     def _check(self, timeline: str, listing: BackupListing) -> None:
         script = Path(__file__).parents[1] / "replay" / "choice_worker.py"
-        worker = Worker("choice", script, [self._address], niceness=NICENESS)
+        worker = Worker("choice", script, [self._address], is_background=True)
         with closing(worker), suppress(WorkerError):  # The listing reports a failing location.
             self.problem = worker.call("check", [timeline], TIMEOUT_SECONDS)
             self._checked = listing

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.backup.locations import StoredObject
 from anchor.backup.scheduled.listing import BackupListing, build_listing
-from anchor.system.child_process import PRIORITY, Worker, WorkerError, WorkerTimeoutError
+from anchor.system.child_process import Worker, WorkerError, WorkerTimeoutError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -70,9 +70,9 @@ def _call(
     on_report: Callable[[dict[str, Any]], object],
     is_urgent: bool,
 ) -> None:
-    """An urgent child has the node's priority, so that a busy machine does not starve it."""
+    """An urgent child has the node's priority, so that a busy machine does not delay it."""
     script = Path(__file__).with_name("worker.py")
-    worker = Worker(name, script, [address], niceness=0 if is_urgent else PRIORITY)
+    worker = Worker(name, script, [address], is_background=not is_urgent)
     try:
         worker.call(method, arguments, PROGRESS_TIMEOUT_SECONDS, on_report=on_report)
     finally:

@@ -83,8 +83,8 @@ def make_harness(
     monkeypatch.setattr(scheduler, "CHECK_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "LIST_INTERVAL_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "RETRY_SECONDS", 0.01)
-    # the lowest priority would starve it during a test run
-    monkeypatch.setattr(child_process, "PRIORITY", 0)
+    # Other tests would delay a worker with a low priority.
+    monkeypatch.setattr(child_process, "BACKGROUND_NICENESS", 0)
     with opened(tmp_path / "d") as directory:
         member = Member(directory)
         member.grow(30)

@@ -29,7 +29,7 @@ def age_seconds(node: NodeProcess) -> float | None:
 def test_another_node_takes_over_scheduled_backups(tmp_path: Path) -> None:
     """All nodes see the backups in the shared directory, and ``--backup-then`` runs for each.
 
-    The backup process has the lowest priority, so on a busy machine it can stall and another node
+    The backup process has a low priority, so on a busy machine it can stall and another node
     correctly takes over. The test only requires that none does so within two intervals.
     """
     directory, copies = tmp_path / "backups", tmp_path / "elsewhere"
