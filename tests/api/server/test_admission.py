@@ -60,7 +60,7 @@ def test_the_body_of_a_refused_request_is_never_taken_for_a_request(full):
 def test_renewals_and_releases_reach_the_store(full):
     session = "/sessions/" + "1" * 32
     for sent in post(f"{session}/keepalive", b""), request("DELETE", session):
-        assert full.exchange(sent).status < 500
+        assert full.exchange(sent).problem["code"] == "session_foreign"
 
 
 @system
