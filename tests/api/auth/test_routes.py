@@ -81,7 +81,7 @@ def test_fast_path_routes_require_only_authentication(app: SecuredApp) -> None:
         head = f"POST /v3/{path} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n".encode()
         if parse_head(head, 0) is not None:
             fast.append(call.name)
-    assert len(fast) == 4
+    assert sorted(fast) == ["delete_range", "put", "range", "txn"]
     assert {CALL_REQUIREMENTS[name] for name in fast} == {Requirement.AUTHENTICATED}
 
 
