@@ -8,6 +8,7 @@ import pytest
 
 from anchor.cli.terminal.progress import Progress
 from anchor.conventions.units import format_size
+from tests.support.clock import Clock
 
 
 class Terminal(io.StringIO):
@@ -15,16 +16,6 @@ class Terminal(io.StringIO):
 
     def isatty(self) -> bool:
         return True
-
-
-class Clock:
-    """A manually advanced clock."""
-
-    def __init__(self) -> None:
-        self.now = 0.0
-
-    def __call__(self) -> float:
-        return self.now
 
 
 def test_bar_shows_percentage_size_and_rate_and_is_erased_at_the_end() -> None:

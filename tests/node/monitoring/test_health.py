@@ -14,15 +14,7 @@ from anchor.raft import Configuration, Member, Role
 from anchor.settings import VERSION
 from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
 from tests.node.monitoring.fake_node import FakeNode
-
-
-class Clock:
-    """A clock that the test advances."""
-
-    now = 0.0
-
-    def __call__(self) -> float:
-        return self.now
+from tests.support.clock import Clock
 
 
 @pytest.fixture

@@ -6,15 +6,7 @@ import pytest
 
 from anchor.node.monitoring.stats import RoundTrips
 from anchor.raft import AppendEntries, AppendEntriesResponse, Entry, EntryKind
-
-
-class Clock:
-    """A clock that the test advances."""
-
-    now = 0.0
-
-    def __call__(self) -> float:
-        return self.now
+from tests.support.clock import Clock
 
 
 def heartbeat(read_round: int, entries: tuple[Entry, ...] = ()) -> AppendEntries:

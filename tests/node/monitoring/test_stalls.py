@@ -16,24 +16,16 @@ from anchor.event_loop.yielding import yield_to_loop
 from anchor.node.monitoring import stalls
 from anchor.node.monitoring.stalls import RecentMaximum, StallMonitor
 from tests.node.monitoring.fake_node import FakeNode
+from tests.support.clock import Clock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
-class CpuClock:
-    """A CPU clock that the test advances."""
-
-    seconds = 1.0
-
-    def __call__(self) -> float:
-        return self.seconds
-
-
 @pytest.fixture
-def monitored() -> Iterator[tuple[StallMonitor, CpuClock]]:
+def monitored() -> Iterator[tuple[StallMonitor, Clock]]:
     """A running monitor and its clock."""
-    clock = CpuClock()
+    clock = Clock(1.0)
     monitor = StallMonitor(clock, clock, count().__next__)
     monitor.start()
     yield monitor, clock
@@ -48,25 +40,25 @@ def burn_cpu(seconds: float) -> None:
         pass
 
 
-def test_work_between_two_polls_is_one_stall(monitored: tuple[StallMonitor, CpuClock]) -> None:
+def test_work_between_two_polls_is_one_stall(monitored: tuple[StallMonitor, Clock]) -> None:
     """Switching greenlets does not end an iteration; only polling the sockets does."""
     monitor, clock = monitored
     for _ in range(10):
-        clock.seconds += 0.002
+        clock.now += 0.002
         yield_to_loop()
     assert monitor.cpu.value == pytest.approx(0.002)
-    clock.seconds += 0.01
-    gevent.spawn(setattr, clock, "seconds", clock.seconds + 0.01)
+    clock.now += 0.01
+    gevent.spawn(setattr, clock, "now", clock.now + 0.01)
     yield_to_loop()
     assert monitor.cpu.value == pytest.approx(0.02)
 
 
 def test_short_iterations_are_timed_together() -> None:
-    clock = CpuClock()
+    clock = Clock(1.0)
     monitor = StallMonitor(clock, clock, clock)
     monitor.start()
     for _ in range(20):
-        clock.seconds += 0.3 * stalls.RESOLUTION_SECONDS
+        clock.now += 0.3 * stalls.RESOLUTION_SECONDS
         yield_to_loop()
     monitor.stop()
     assert monitor.cpu.value == pytest.approx(1.2 * stalls.RESOLUTION_SECONDS)
@@ -92,7 +84,7 @@ def test_a_stall_is_logged_with_its_code(
 
 
 def test_a_stall_names_a_long_garbage_collection(
-    monitored: tuple[StallMonitor, CpuClock], caplog: pytest.LogCaptureFixture
+    monitored: tuple[StallMonitor, Clock], caplog: pytest.LogCaptureFixture
 ) -> None:
     _, clock = monitored
 
@@ -101,7 +93,7 @@ def test_a_stall_names_a_long_garbage_collection(
             self.cycle = self
 
         def __del__(self) -> None:
-            clock.seconds += 0.25
+            clock.now += 0.25
 
     SlowToFree()
     gc.collect()
@@ -111,23 +103,23 @@ def test_a_stall_names_a_long_garbage_collection(
 
 def test_a_pause_of_the_virtual_machine_is_not_cpu_time() -> None:
     """The precise clock advances during such a pause, and the tick clock does not."""
-    precise, ticks = CpuClock(), CpuClock()
+    precise, ticks = Clock(1.0), Clock(1.0)
     monitor = StallMonitor(precise, ticks, count().__next__)
     monitor.start()
-    precise.seconds += 0.1
-    ticks.seconds += 0.004
+    precise.now += 0.1
+    ticks.now += 0.004
     yield_to_loop()
     monitor.stop()
     assert monitor.cpu.value == pytest.approx(0.004 + stalls.MAX_TICK_SECONDS)
 
 
 def test_warnings_are_rate_limited(
-    monitored: tuple[StallMonitor, CpuClock], caplog: pytest.LogCaptureFixture
+    monitored: tuple[StallMonitor, Clock], caplog: pytest.LogCaptureFixture
 ) -> None:
     """A node that stalls all the time does not flood its log."""
     _, clock = monitored
     for _ in range(3):
-        clock.seconds += 0.25
+        clock.now += 0.25
         yield_to_loop()
     assert len(caplog.messages) == 1
 

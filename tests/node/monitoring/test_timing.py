@@ -14,15 +14,7 @@ from anchor.node.recorders.timing import (
 )
 from anchor.raft import Entry, EntryKind
 from tests.fsm.stores import DictStore
-
-
-class Clock:
-    """A clock that the test advances."""
-
-    now = 0.0
-
-    def __call__(self) -> float:
-        return self.now
+from tests.support.clock import Clock
 
 
 @pytest.fixture

@@ -7,25 +7,15 @@ import logging
 import pytest
 
 from anchor.transport.outgoing.link import LinkLog
+from tests.support.clock import Clock
 
 JOINING = "stream rejected: not in a cluster yet"
-
-
-class Clock:
-    """A clock that the test advances."""
-
-    def __init__(self) -> None:
-        self.now = 100.0
-
-    def __call__(self) -> float:
-        """Return the current time."""
-        return self.now
 
 
 @pytest.fixture
 def clock() -> Clock:
     """Return a fake clock."""
-    return Clock()
+    return Clock(100.0)
 
 
 @pytest.fixture
