@@ -48,7 +48,7 @@ class Offers:
         self._recipients: list[Progress] = []
         self._is_enabled = False
         self._withheld_index = self._log.last_index + 1  # at first, this term's no-op (§5.4.2)
-        # The last index and round at each heartbeat of the past half election timeout.
+        # The last index and round at each heartbeat in the last half election timeout.
         heartbeats = core.options.election_timeout_ticks // (2 * core.options.heartbeat_ticks)
         self._sent: deque[tuple[int, int]] = deque(maxlen=1 + heartbeats)
 
@@ -88,7 +88,7 @@ class Offers:
         )
 
     def limit_for(self, follower: Progress) -> int:
-        """Return the highest index that the follower may be told to commit."""
+        """Return the highest index that the follower may be sent as its commit index."""
         log = self._log
         may_offer = (
             log.persisted_index > log.commit_index

@@ -177,7 +177,7 @@ def early_commit_before_it_is_durable() -> TraceBuilder:
 
 
 def read_that_misses_an_early_commit() -> TraceBuilder:
-    """The leader's commit index does not cover what n2 has told its clients."""
+    """The leader's commit index does not cover what n2 has acknowledged to its clients."""
     trace = _with_offer(_established())
     trace.replicate("n1", "n2", 2)
     trace.save("n2")
