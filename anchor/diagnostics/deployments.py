@@ -279,7 +279,8 @@ class Pod(Process):
             return f"{member_id} is not a pod of this release, so start it where it ran. See"
         return (
             f"If the pod exists, 'kubectl describe pod {member_id}' shows its state. If it was "
-            "scaled away, it still counts for the quorum: undo any 'kubectl scale', or run"
+            "scaled away, it still counts for the quorum. Restore it with this command, and add "
+            "--force-conflicts if Helm 4 reports a conflict after 'kubectl scale'"
         )
 
     def start(self, member_id: str) -> str:
