@@ -14,6 +14,9 @@ A leaver does not count either once another service is known to hold its address
 Two services with one address are either one process under two names, or one has succeeded the
 other. No key tells which, so the order of the events decides. In doubt the address is dropped: a
 missing fallback costs capacity, but a wrong one gives clients another service's responses.
+A failing leaver keeps its address if the other service registered together with it, or at least
+``DETECTION_SECONDS`` before its check failed. If both services are lost, the leaver keeps the
+address unless the other was clearly there last.
 """
 
 from __future__ import annotations

@@ -7,7 +7,8 @@ One crash says little, so the evidence is a comparison of the new keys with the 
 
 Servers start with the old keys only while the change is blamed. An outside fault can mislead a
 comparison in both directions, so it is repeated a few times before its result is final. A change
-is cleared only if the old keys crash with the same error as the new ones.
+is cleared only if the old keys crash with the same error as the new ones. A failed start never
+clears it.
 
 If a change was made during the probation of another, the old keys may hold the cause too. The
 repetitions therefore use the stable keys, which are those from before all such changes.
