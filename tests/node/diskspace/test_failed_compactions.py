@@ -15,6 +15,12 @@ from tests.storage.builders import opened
 pytestmark = pytest.mark.system  # RocksDB pauses for a second after each failure.
 
 
+@pytest.fixture(autouse=True)
+def _no_automatic_compaction(monkeypatch):
+    """On a small disk, RocksDB would merge two tables while the test fills the disk."""
+    monkeypatch.setattr(rocks, "SMALL", rocks.ORDINARY)
+
+
 @contextmanager
 def uncompacted_node(path):
     """Yield a node whose state and log each have two tables that a compaction must merge."""
@@ -63,7 +69,6 @@ def test_a_damaged_table_fails_a_rewrite_of_the_log_and_its_waiting_writers(tmp_
 @pytest.mark.parametrize("part", ["state", "log"])
 def test_a_defragmentation_fails_while_the_disk_is_full(tmp_path, monkeypatch, part):
     """Another program fills the disk after the node has measured the free space."""
-    monkeypatch.setattr(rocks, "SMALL", rocks.ORDINARY)  # RocksDB must not compact first.
     disk = tmp_path / "disk"
     with small_disk(disk, 80), uncompacted_node(disk / "d") as node:
         directory, filling = node.directory, disk / "filling"
