@@ -28,6 +28,31 @@ copy_checkout() ( # copy_checkout DIRECTORY: the history and the working tree, w
     git -C "$1" reset --quiet
 )
 
+# Environments and fetched programs contain absolute paths, so a copy that keeps them between runs
+# needs a fixed place. They are discarded when a file that decides their contents has changed.
+readonly CACHES=(.cache .mypy_cache)
+readonly CACHE_INPUTS=(.build/*.{py,sha256,txt} tests/support/programs/*.py)
+
+claim_workspace() { # claim_workspace DIRECTORY: fails if another run is using it
+    mkdir -p "$1" && exec 9>"$1/lock" && flock --nonblock 9
+}
+
+renew_checkout() { # renew_checkout WORKSPACE PYTHON: replaces all of its copy but the caches
+    local key name
+    key=$({ "$2" -VV && cat "${CACHE_INPUTS[@]}"; } | sha256sum)
+    rm -rf "$1/new"
+    copy_checkout "$1/new"
+    for name in "${CACHES[@]}"; do
+        if [ -d "$1/checkout/$name" ] && [ "$key" = "$(cat "$1/key")" ]; then
+            echo "reusing $1/checkout/$name"
+            mv --no-target-directory "$1/checkout/$name" "$1/new/$name"
+        fi
+    done
+    rm -rf "$1/checkout"
+    echo "$key" >"$1/key"
+    mv "$1/new" "$1/checkout"
+}
+
 link_programs() { # link_programs DIRECTORY PYTHON: /usr/bin without compilers, and this python3
     mkdir "$1"
     find /usr/bin -mindepth 1 -maxdepth 1 -regextype posix-extended \
@@ -59,10 +84,11 @@ inherited_settings() { # prints what the user needs of root's environment as NAM
     done
 }
 
-prepare_user() { # prepare_user DIRECTORY PYTHON: fills the directory, and enters the copy in it
+prepare_user() { # prepare_user WORKSPACE PYTHON: fills the workspace, and enters the copy in it
     local name value
     install_packages
-    copy_checkout "$1/checkout"
+    renew_checkout "$1" "$2"
+    rm -rf "${1:?}"/{bin,home}
     link_programs "$1/bin" "$2"
     mkdir -m 700 "$1/home"
     user_environment=("HOME=$1/home" "PATH=$1/bin" USER=nobody LOGNAME=nobody)
