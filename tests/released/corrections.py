@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.settings import VERSION
-
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
@@ -133,7 +131,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "1d8676c": (_VERSION, *_TRUE_RESULTS),
     "dd3d6ee": (_VERSION, *_TRUE_RESULTS),
     "38e4eb3": (_VERSION,),
-    "90258d8": () if VERSION == "0.8.0" else (_VERSION,),
+    "90258d8": (_VERSION,),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
