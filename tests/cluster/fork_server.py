@@ -19,6 +19,7 @@ import sys
 import tempfile
 import threading
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, NoReturn
 
 MAX_REQUEST_BYTES = 1 << 20
@@ -29,17 +30,21 @@ NODE, SUBCOMMAND, RELEASE = "node", "subcommand", "release"  # the kinds of serv
 # test_forking.py checks that anchor's modules are indifferent to that.
 MODULES = (
     "anchor.cli.parse",
+    "anchor.cli.quick",
     "anchor.cli.run",
     "anchor.cli.serve.run_node",
     "anchor.api.server.application",
+    "anchor.api.server.worker",
     "anchor.api.app",
     "anchor.api.auth.access_reconciler",
     "anchor.api.etcd_gateway",
     "anchor.api.net.tls_accept",
+    "anchor.diagnostics.topics",
     "anchor.etcd.grpc",
     "anchor.etcd.services.fast_path",
     "anchor.node",
     "encodings.idna",
+    "gevent.events",
     "gevent.resolver.thread",
     "gevent.selectors",
     "gevent.signal",
@@ -48,7 +53,24 @@ MODULES = (
     "gevent.threading",
     "gevent.threadpool",
     "gevent.time",
+    "gunicorn.workers.ggevent",
 )
+# Subcommands import these only when they need them.
+LATE_MODULES = (
+    "anchor.cli.archive.backup_file",
+    "anchor.cli.archive.source",
+    "anchor.cli.importer.validation",
+    "anchor.cli.undo.runs",
+)
+# Releases have these instead of some of the above.
+FORMER_MODULES = (
+    "anchor.api.server",
+    "anchor.backups",
+    "anchor.cli.run_node",
+    "anchor.etcd.door",
+    "anchor.verbs",
+)
+COMMAND_PACKAGES = ("anchor/cli/commands", "anchor/cli/verbs")  # the present and the former
 # These modules draw the phase of a node's timers when they are imported.
 RANDOM_MODULES = (
     "anchor.event_loop.aligned_timers",
@@ -60,17 +82,17 @@ RANDOM_MODULES = (
 
 def import_modules(kind: str) -> None:
     if kind == RELEASE:
-        for name in (*MODULES, "anchor.cli.run_node", "anchor.api.server"):
+        for name in (*MODULES, *FORMER_MODULES, *LATE_MODULES):
             with suppress(ModuleNotFoundError):  # each release has only some of them
                 importlib.import_module(name)
     else:
         importlib.import_module("anchor.cli.process").clean_environment()
-        for name in MODULES:
+        for name in MODULES if kind == NODE else (*MODULES, *LATE_MODULES):
             importlib.import_module(name)
-    if kind == SUBCOMMAND:
-        table = importlib.import_module("anchor.cli.parse.subcommands").ALL_SUBCOMMANDS
-        for name in ("dispatch", *(each.module for each in table.values())):
-            importlib.import_module(f"anchor.cli.commands.{name}")
+    if kind != NODE:
+        for package in COMMAND_PACKAGES:
+            for path in sorted(Path(package).rglob("[a-z]*.py")):
+                importlib.import_module(".".join(path.with_suffix("").parts))
     mimetypes.init()  # Falcon reads the system's tables for its first application
 
 

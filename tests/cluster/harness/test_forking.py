@@ -43,7 +43,8 @@ NATIVE = {
     "anchor.storage.state.database.RLock",
     "anchor.transport.rpc.connection.NativeSocket",
 }
-# Every node imports this module before it patches, and so has the native ones too.
+# Every node imports these modules before it patches, and so has the native ones too.
+NATIVE.add("anchor.api.net.listener._close")
 NATIVE |= {
     f"anchor.system.line_writer.{name}"
     for name in ("LockType", "RLock", "allocate_lock", "select", "start_new_thread")
