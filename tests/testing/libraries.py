@@ -20,6 +20,7 @@ def patching_libraries():
     with locked(CACHE):
         if not (directory / "finished").exists():
             command = pip_command(Path(sys.executable), "install", lock)
-            subprocess.run([*command, "--quiet", "--upgrade", "--target", directory], check=True)
+            options = "--quiet", "--upgrade", "--no-compile"  # most modules are never imported
+            subprocess.run([*command, *options, "--target", directory], check=True)
             (directory / "finished").touch()
     return directory
