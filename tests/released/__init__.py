@@ -17,8 +17,8 @@ Maintenance:
 - If a test fails, existing programs would fail too, so fix the product. If the release was wrong
   and the change is deliberate, record it with the reason in ``corrections.py``.
 - After each release, add its commit to ``versions.py``.
-- ``contents.py``, ``interface.py``, ``program.py`` and ``commands.py`` run with the packages of
-  every version. When an internal name changes, make them accept both names.
+- ``contents.py``, ``interface.py`` and ``program.py`` run with the packages of every version. When
+  an internal name changes, make them accept both names.
 
 The old sources are extracted with ``git archive`` into ``.cache/`` and use the dependencies of the
 current environment. Without Git history (a source archive or a shallow clone) the tests are

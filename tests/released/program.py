@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 TIMEOUT = 60.0  # timeout in seconds, long enough for a busy machine
+NEWEST_USED_PROTOCOL = 4  # the program is the same for all later ones
 
 results: list[tuple[str, object]] = []
 used: set[tuple[str, str]] = set()
@@ -204,7 +205,7 @@ def main(protocol: str, endpoints: str, *extra: str) -> None:
         recording = RecordingClient(client)
         if extra:
             use_keys(recording)
-            if int(protocol) >= 4:
+            if int(protocol) >= NEWEST_USED_PROTOCOL:
                 use_history(recording, client.endpoints[0])
                 use_locks(recording)
             use_members(recording, client.endpoints[0], *extra)

@@ -33,23 +33,24 @@ def require_sources(released: Released) -> Path:
         pytest.skip(str(error))
 
 
-def run_subcommand(sources: Path | None, *words: object) -> subprocess.CompletedProcess[bytes]:
+def run_subcommand(
+    sources: Path | None, *words: object, stdin: bytes = b""
+) -> subprocess.CompletedProcess[bytes]:
     """Run ``anchor WORD…`` and return the completed process."""
     return forking.run(
         [*command(sources), *map(str, words)],
         cwd=sources,
-        stdin=subprocess.DEVNULL,
+        input=stdin,
         capture_output=True,
         check=False,
     )
 
 
-def run_script(sources: Path | None, name: str, *arguments: object, stdin: bytes = b"") -> bytes:
+def run_script(sources: Path | None, name: str, *arguments: object) -> bytes:
     """Run a script of this directory with a version's packages and return its output."""
     done = subprocess.run(
         [sys.executable, "-P", str(Path(__file__).with_name(name)), *map(str, arguments)],
         env=os.environ | {"PYTHONPATH": str(sources or ROOT)},
-        input=stdin,
         capture_output=True,
         check=False,
     )

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
-from tests.released.running import run_script
+from tests.released.running import run_subcommand
 from tests.released.transcripts import Step
+from tests.released.versions import ROOT
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -79,12 +80,13 @@ def without_a_leader(endpoints: str) -> list[tuple[str, str]]:
 
 def run_subcommands(sources: Path | None, lines: list[tuple[str, str]]) -> list[Step]:
     """Run the command lines in order with the given version."""
-    commands = json.dumps([(line.split(), stdin) for line, stdin in lines])
-    outcomes = json.loads(run_script(sources, "commands.py", stdin=commands.encode()))
-    return [
-        Step(line, {"exit code": code, **parse_output(line.split(), output)})
-        for (line, _), (code, output) in zip(lines, outcomes, strict=True)
-    ]
+    steps = []
+    for line, stdin in lines:
+        # Some output names the program, so this never runs a built file.
+        done = run_subcommand(sources or ROOT, *line.split(), stdin=stdin.encode("latin-1"))
+        output = parse_output(line.split(), done.stdout.decode("latin-1"))
+        steps.append(Step(line, {"exit code": done.returncode, **output}))
+    return steps
 
 
 def parse_output(words: list[str], output: str) -> dict[str, Any]:

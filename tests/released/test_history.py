@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import pytest
@@ -35,25 +34,32 @@ VARYING = (ANY - REVISIONS) | {"member_id", "raft_term"}
 ETCD_REQUESTS = 300
 
 
+def transcript(
+    directory: Path, server: Path | None, client: Path | None, protocol: int = NEWEST_PROTOCOL
+) -> list[Step]:
+    """Run the routes and the subcommands of ``client`` against a new node of ``server``."""
+    directory.mkdir(exist_ok=True)
+    certificates = create_pki(directory / "certificates", "node1")
+    with single_node(directory / "node", server, protocol, certificates) as node:
+        routes = RouteRecorder()
+        read_history(routes, node, write_history(routes, node))
+        steps = routes.steps + run_subcommands(client, history_commands(node, certificates))
+        names = {f"{node.host}:{node.http_port}": "<node>", str(certificates): "<certificates>"}
+        return normalized(steps, routes.names | names, VARYING)
+
+
+@pytest.fixture(scope="session")
+def own_transcript(tmp_path_factory: pytest.TempPathFactory) -> list[Step]:
+    """The transcript of this version's node and subcommands."""
+    return transcript(tmp_path_factory.mktemp("history"), None, None)
+
+
 def test_routes_and_subcommands_respond_as_released(
-    tmp_path: Path, released: Released, sources: Path
+    tmp_path: Path, released: Released, sources: Path, own_transcript: list[Step]
 ) -> None:
     """This version serves the released subcommands, and its own print the same."""
-    certificates = create_pki(tmp_path / "certificates", "node1")
-
-    def transcript(name: str, server: Path | None, client: Path | None) -> list[Step]:
-        protocol = released.protocol if server else NEWEST_PROTOCOL
-        with single_node(tmp_path / name, server, protocol, certificates) as node:
-            routes = RouteRecorder()
-            read_history(routes, node, write_history(routes, node))
-            steps = routes.steps + run_subcommands(client, history_commands(node, certificates))
-            names = routes.names | {f"{node.host}:{node.http_port}": "<node>"}
-            return normalized(steps, names, VARYING)
-
-    with ThreadPoolExecutor(3) as pool:
-        servers, clients = (sources, None, None), (sources, sources, None)
-        expected, *others = pool.map(transcript, ("old", "mixed", "new"), servers, clients)
-    for found in others:
+    expected = transcript(tmp_path / "old", sources, sources, released.protocol)
+    for found in (transcript(tmp_path / "mixed", None, sources), own_transcript):
         changed = differences(expected, found)
         assert [each for each in changed if (each.old, each.new) not in REWORDED_OUTPUT] == []
 
@@ -76,7 +82,8 @@ def test_stored_history_and_users_survive_a_downgrade_and_an_upgrade(
 
     for name, writer, reader in (("up", sources, None), ("down", None, sources)):
         with single_node(tmp_path / name, sources, released.protocol, certificates) as node:
-            restart(node, writer, released.protocol)
+            if writer != sources:
+                restart(node, writer, released.protocol)
             token = write_history(RouteRecorder(), node)
             written = read(node, token)
             restart(node, reader, released.protocol)

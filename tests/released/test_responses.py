@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from functools import cache
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -16,6 +17,7 @@ from tests.released.corrections import (
     RESPONSE_CORRECTIONS,
     unexpected,
 )
+from tests.released.program import NEWEST_USED_PROTOCOL
 from tests.released.routes import (
     JSON_LINES,
     RouteRecorder,
@@ -30,7 +32,7 @@ from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable
     from pathlib import Path
 
     from tests.released.versions import Released
@@ -40,40 +42,40 @@ if TYPE_CHECKING:
 FLAGS = ("--election-timeout", "5s", "--heartbeat", "1s")
 
 
+@cache
+def interface_of(version: Path | None) -> list[Step]:
+    return [Step(*each) for each in json.loads(run_script(version, "interface.py"))]
+
+
 def test_the_released_interface_is_unchanged(released: Released, sources: Path) -> None:
     """Covers the signatures of ``anchor.client``, the flags and the meaning of command lines."""
-    old, new = (
-        [Step(name, content) for name, content in json.loads(run_script(version, "interface.py"))]
-        for version in (sources, None)
-    )
     found = (
         each
-        for each in differences(old, new)
+        for each in differences(interface_of(sources), interface_of(None))
         if not (each.where.endswith("/needed") and set(each.new) < set(each.old))  # now optional
     )
     breaks = unexpected(found, INTERFACE_CORRECTIONS.get(str(released), ()))
     assert not breaks, "\n".join(breaks)
 
 
+@pytest.fixture(scope="session")
+def own_transcripts(tmp_path_factory: pytest.TempPathFactory) -> Callable[[int], Transcripts]:
+    """Records this version's programs against this version's nodes, once for each protocol."""
+    return cache(lambda protocol: record(tmp_path_factory.mktemp("own"), None, None, protocol))
+
+
 @pytest.mark.long
-def test_responses_match_the_release(tmp_path: Path, released: Released, sources: Path) -> None:
+def test_responses_match_the_release(
+    tmp_path: Path, released: Released, sources: Path, own_transcripts: Callable[[int], Transcripts]
+) -> None:
     """Covers HTTP, and the old and the new subcommands and ``anchor.client``."""
-    old_directory, new_directory = tmp_path / "old", tmp_path / "new"
-    old_directory.mkdir()
-    new_directory.mkdir()
-    with (
-        running_cluster(old_directory, 3, *FLAGS, sources=sources) as old_cluster,
-        running_cluster(new_directory, 3, *FLAGS) as new_cluster,
-        ThreadPoolExecutor(2) as pool,  # the scenarios mostly wait
-    ):
-        before = pool.submit(record_transcripts, old_cluster, old_directory, [sources], released)
-        after = pool.submit(
-            record_transcripts, new_cluster, new_directory, [sources, None], released
-        )
-        old, new = before.result(), after.result()
-    (expected,) = old.to_programs
-    to_old, to_new = (differences(expected, transcript) for transcript in new.to_programs)
-    found = chain(differences(old.over_http, new.over_http), to_new)
+    with ThreadPoolExecutor(2) as pool:  # the scenarios mostly wait
+        before = pool.submit(record, tmp_path / "old", sources, sources, released.protocol)
+        after = pool.submit(record, tmp_path / "mixed", None, sources, released.protocol)
+        new = own_transcripts(min(released.protocol, NEWEST_USED_PROTOCOL))
+        old, mixed = before.result(), after.result()
+    to_old, to_new = (differences(old.to_programs, each.to_programs) for each in (mixed, new))
+    found = chain(differences(old.over_http, mixed.over_http), to_new)
     breaks = unexpected(found, RESPONSE_CORRECTIONS.get(str(released), ()))
     breaks += unexpected(to_old, OLD_CLI_CORRECTIONS.get(str(released), ()))
     assert not breaks, "\n".join(breaks)
@@ -83,37 +85,24 @@ class Transcripts(NamedTuple):
     """The transcripts of one cluster."""
 
     over_http: list[Step]
-    to_programs: list[list[Step]]  # one transcript per client version
+    to_programs: list[Step]
 
 
-def record_transcripts(
-    cluster: Cluster, directory: Path, versions: Sequence[Path | None], released: Released
-) -> Transcripts:
-    """Run the HTTP scenario, and the programs of each of ``versions``, against a cluster."""
-    nodes = list(cluster.nodes)
-    eventually(
-        "all nodes have measured their directories",
-        lambda: None not in (n.status().get("disk", {}).get("directory_bytes", 0) for n in nodes),
-    )
-    routes = RouteRecorder()
-    programs = [
-        Programs(version, nodes, directory / f"files{number}", released.protocol)
-        for number, version in enumerate(versions)
-    ]
-    for each in programs:
-        extra = add_learner(cluster, each.directory / "extra")
-        if each is programs[0]:
-            exercise_all_routes(routes, nodes, extra)
-        each.run(extra)
-        if each is programs[0]:
-            exercise_removed_node(routes, extra)
-        extra.kill()
-    for node in nodes[1:]:
-        node.kill()
-    eventually("the survivor has no leader", lambda: not (nodes[0].status() or {})["leader_id"])
-    exercise_without_leader(routes, nodes[0])
-    for each in programs:
-        each.run_without_a_leader()
+def record(directory: Path, server: Path | None, client: Path | None, protocol: int) -> Transcripts:
+    """Run the HTTP scenario and the programs of ``client`` against a new cluster of ``server``."""
+    with running_cluster(directory, 3, *FLAGS, sources=server) as cluster:
+        nodes = list(cluster.nodes)
+        eventually("all nodes have measured their directories", lambda: all(map(has_size, nodes)))
+        routes, programs = RouteRecorder(), Programs(client, nodes, directory / "files", protocol)
+        extra = add_learner(cluster, directory / "extra")
+        exercise_all_routes(routes, nodes, extra)
+        programs.run(extra)
+        exercise_removed_node(routes, extra)
+        for node in (extra, *nodes[1:]):
+            node.kill()
+        eventually("the survivor has no leader", lambda: not (nodes[0].status() or {})["leader_id"])
+        exercise_without_leader(routes, nodes[0])
+        programs.run_without_a_leader()
     names = {
         f"{node.host}:{port}": f"<{node.node_id}>"
         for node in cluster.nodes
@@ -121,8 +110,13 @@ def record_transcripts(
     }
     return Transcripts(
         normalized(routes.steps, names | routes.names),
-        [normalized(each.steps, names | {str(each.directory): "<files>"}) for each in programs],
+        normalized(programs.steps, names | {str(programs.directory): "<files>"}),
     )
+
+
+def has_size(node: NodeProcess) -> bool:
+    """Return whether the node has measured its directory, or is too old to do so."""
+    return node.status().get("disk", {}).get("directory_bytes", 0) is not None
 
 
 class Programs:
