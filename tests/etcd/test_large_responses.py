@@ -62,8 +62,8 @@ def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[BufferingSe
     assert (SCAN_SLOTS.used, CACHE_BYTES.used, SPARE_BYTES.used) == (0, 0, 0)
 
 
-def _fill(service: BufferingService) -> list[pb.KeyValue]:
-    """Write about 2 MB with values of many sizes, and return the keys as single gets see them."""
+def _fill(service: BufferingService) -> list[bytes]:
+    """Write about 2 MB with values of many sizes, and return the sorted keys."""
     rng = random.Random(1)
     lease = service.lease_grant(
         pb.LeaseGrantRequest(TTL=600, ID=-service.put(_PUT).header.revision)
@@ -80,7 +80,12 @@ def _fill(service: BufferingService) -> list[pb.KeyValue]:
         ]
         keys |= {put.key for put in puts}
         service.txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
-    return [service.range(pb.RangeRequest(key=key)).kvs[0] for key in sorted(keys)]
+    return sorted(keys)
+
+
+def _fill_and_get(service: BufferingService) -> list[pb.KeyValue]:
+    """Return the keys of ``_fill`` as single gets see them."""
+    return [service.range(pb.RangeRequest(key=key)).kvs[0] for key in _fill(service)]
 
 
 _PUT = pb.PutRequest(key=b"a", value=b"first")
@@ -154,7 +159,7 @@ def test_every_order_limit_and_filter_gives_the_keys_of_single_gets(
     service: BufferingService,
 ) -> None:
     """The present and a past revision are read, and sorting takes several windows."""
-    everything = _fill(service)
+    everything = _fill_and_get(service)
     revision = max(each.mod_revision for each in everything)
     for is_past in (False, True):
         for target in SORT_FIELDS:
@@ -181,7 +186,7 @@ def test_a_suspended_range_continues_at_its_revision(
     service: BufferingService, target: pb.RangeRequest.SortTarget
 ) -> None:
     """It resumes in the middle of a value too, and does not see later writes."""
-    everything = _fill(service)
+    everything = _fill_and_get(service)
     request = pb.RangeRequest(key=ALL, range_end=ALL, sort_target=target, limit=800)
     result = service.streamed_range(request)
     service.delete_range(pb.DeleteRangeRequest(key=b"k05", range_end=b"k1"))
@@ -200,7 +205,7 @@ def _mixed_transaction() -> pb.TxnRequest:
 
 def test_a_large_transaction_reads_before_and_after_its_writes(service: BufferingService) -> None:
     """Ranges, previous values and nested responses survive suspensions."""
-    first, *others = _fill(service)
+    first, *others = _fill_and_get(service)
     service.put(pb.PutRequest(key=b"big", value=bytes(200_000)))
     (big,) = service.range(pb.RangeRequest(key=b"big")).kvs
     encoded = _read_with_suspensions(service.streamed_txn(_mixed_transaction()))
@@ -225,7 +230,7 @@ def test_streamed_json_equals_the_json_of_the_whole_message(service: BufferingSe
 
 def test_stalled_clients_do_not_starve_others_and_can_continue(service: BufferingService) -> None:
     """There are three times as many of them as there are scan slots."""
-    everything = _fill(service)
+    everything = _fill_and_get(service)
     stalled = []
     for _ in range(3 * SCAN_SLOTS.limit):
         message = _chunked(service.streamed_range(EVERYTHING))
@@ -369,7 +374,7 @@ def test_a_cancelled_request_ends_its_scan(
 
 def test_a_compaction_ends_only_a_suspended_response(service: BufferingService, node: Node) -> None:
     """A response that still has its snapshot is completed."""
-    everything = _fill(service)
+    everything = _fill_and_get(service)
     healthy, suspended = service.streamed_range(EVERYTHING), service.streamed_range(EVERYTHING)
     assert isinstance(healthy, LargeResponse)
     assert isinstance(suspended, LargeResponse)

@@ -25,6 +25,7 @@ from tests.support.waiting import eventually
 SERVER = Path(__file__).with_name("server.py")
 CONNECTIONS = 4  # for each proxy
 RECENT_RESPONSES = 30
+PAUSE_SECONDS = 0.01  # between the requests of a connection
 
 
 @contextmanager
@@ -150,6 +151,7 @@ class Load:
     def __init__(self, proxy):
         self.failures = []
         self.successes = Counter()  # by method
+        self.pause_seconds = PAUSE_SECONDS
         self._proxy = proxy
         self._recent = deque(maxlen=RECENT_RESPONSES)
         self._stopped = threading.Event()
@@ -176,7 +178,7 @@ class Load:
     def _send(self, is_persistent):
         with closing(self._proxy.connection()) as connection:
             for number in count():
-                if self._stopped.wait(0.01):
+                if self._stopped.wait(self.pause_seconds):
                     return
                 method, body = ("POST", b"%d" % number) if number % 2 else ("GET", b"")
                 try:

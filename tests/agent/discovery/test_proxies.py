@@ -9,6 +9,7 @@ import pytest
 
 from anchor.client import Client
 from tests.agent.discovery.programs import (
+    PAUSE_SECONDS,
     Load,
     Proxy,
     new_address,
@@ -24,6 +25,7 @@ pytestmark = pytest.mark.long
 KINDS = "nginx", "haproxy"
 TTL_SECONDS = 8
 GRACE_SECONDS = 3  # nothing expires for this long after an election
+LIGHT_PAUSE_SECONDS = 0.4
 FLAGS = f"--ttl={TTL_SECONDS}s", "--drain=1h", "--check-interval=500ms", "--check-timeout=30s"
 
 
@@ -57,6 +59,15 @@ class Site:
             self.loads = [stack.enter_context(Load(proxy)) for proxy in self.proxies]
             self.wait_until_served()
             yield
+
+    @contextmanager
+    def light_load(self):
+        """Send fewer requests while no server stops and no proxy reloads."""
+        for load in self.loads:
+            load.pause_seconds = LIGHT_PAUSE_SECONDS
+        yield
+        for load in self.loads:
+            load.pause_seconds = PAUSE_SECONDS
 
     def wait_until_served(self, without=None):
         """Wait until the files and the latest responses have exactly the expected instances."""
@@ -113,9 +124,10 @@ def stop_the_cluster(site, stop, seconds, ttl_seconds):
         before = site.changes
         for node in site.cluster.nodes:
             stop(node)
-        time.sleep(seconds)
-        site.cluster.start()
-        time.sleep(GRACE_SECONDS + ttl_seconds + 1)  # A session that was not renewed is gone now.
+        with site.light_load():
+            time.sleep(seconds)
+            site.cluster.start()
+            time.sleep(GRACE_SECONDS + ttl_seconds + 1)  # An unrenewed session is gone now.
         assert site.changes == before
         site.wait_until_served()
     assert site.failures == []

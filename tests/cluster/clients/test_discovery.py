@@ -448,8 +448,9 @@ def test_an_outage_longer_than_the_ttl_costs_no_registration(tmp_path, web):
 
 
 def test_hundreds_share_a_session_and_a_forbidden_one_harms_none(
-    secure, secure_admin, web, await_rounds, caplog
+    secure, secure_admin, web, await_rounds, caplog, monkeypatch
 ):
+    monkeypatch.setattr(manager, "MAX_ROUND_SECONDS", 1.0)  # or each new key would reread all
     (node, ca), errors, prefix = secure, queue.Queue(), f"services/{web}/"
     token = new_token(node, web, prefix)["token"]
     with Client(node.url, ca=ca, token=token) as client:
