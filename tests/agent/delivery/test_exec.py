@@ -20,6 +20,7 @@ from anchor.agent.delivery.variables import variables_of
 from anchor.client import Client, Key
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run
+from tests.cluster import forking
 from tests.cluster.processes import running_cluster
 from tests.support.waiting import eventually
 from tests.testing.libraries import patching_libraries
@@ -101,9 +102,7 @@ class App:
         words = [*wrapper, *COMMAND, "exec", self.prefix, *options, "--", *(command or self.server)]
         streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE) | streams
         variables = environment(ANCHOR_ENDPOINTS=self.endpoint)
-        # A shell's background job inherits these as ignored, and ``exec`` would leave them so.
-        words = ["env", "--default-signal=INT,QUIT,HUP", *words]
-        process = subprocess.Popen(words, env=variables, start_new_session=True, **streams)
+        process = forking.Popen(words, env=variables, start_new_session=True, **streams)
         self._stack.enter_context(process)
         self._stack.callback(process.kill)
         return process

@@ -22,6 +22,7 @@ from tests.agent.delivery.syncing import Sync
 from tests.api.serving import serving
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, read_until, run
+from tests.cluster import forking
 from tests.cluster.harness.programs import paused
 from tests.cluster.processes import children_of, is_running, running_cluster
 from tests.security.pki import create_pki
@@ -61,13 +62,12 @@ class Service:
 
     def start(self, *options, command=SERVER, wrapper=(), program=COMMAND, **streams):
         words = [
-            "env", "--default-signal=INT,QUIT,HUP", *wrapper, *program, "register", "web",
-            "127.0.0.1:80", f"--prefix={self.directory.name}", *options,
-            *(("--", *command) if command else ()),
+            *wrapper, *program, "register", "web", "127.0.0.1:80",
+            f"--prefix={self.directory.name}", *options, *(("--", *command) if command else ()),
         ]  # fmt: skip
         log = self._stack.enter_context((self.directory / f"log-{time.time_ns()}").open("w"))
         streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log} | streams
-        process = subprocess.Popen(
+        process = forking.Popen(
             words, env=environment(ANCHOR_ENDPOINTS=self.endpoint), cwd=self.directory,
             start_new_session=True, **streams,
         )  # fmt: skip
@@ -105,7 +105,8 @@ def next_line(process):
 def test_sigterm_deregisters_and_drains_while_other_signals_only_reach_the_command(web, wrapper):
     if wrapper:
         require_namespaces()
-    process, log = web.start(FOREVER, "--meta=zone=a,b", wrapper=wrapper)
+    with_sigquit = "env", "--default-signal=QUIT", *wrapper  # a shell's background job ignores it
+    process, log = web.start(FOREVER, "--meta=zone=a,b", wrapper=with_sigquit)
     (pid,) = children_of(process.pid) if wrapper else (process.pid,)
     key = web.wait_for_key()
     assert json.loads(key.value)["meta"] == {"zone": "a,b"}

@@ -21,6 +21,7 @@ import pytest
 from anchor.client import Client
 from tests.cli.process.namespaces import NAMESPACE, require_namespaces
 from tests.cli.processes import COMMAND, environment, run
+from tests.cluster import forking
 from tests.cluster.processes import children_of, is_running, running_cluster
 from tests.support.waiting import eventually
 
@@ -69,7 +70,7 @@ class Job:
         return [*COMMAND, *operands, *options, "--", "sh", "-c", f"exec 9>{self.fifo}; {script}"]
 
     def spawn(self, words, **keywords):
-        process = self._stack.enter_context(subprocess.Popen(words, env=environment(), **keywords))
+        process = self._stack.enter_context(forking.Popen(words, env=environment(), **keywords))
         self._stack.callback(process.kill)
         return process
 

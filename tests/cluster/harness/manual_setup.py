@@ -33,7 +33,8 @@ def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
         for node, line in zip(cluster.nodes, start_commands, strict=True):
             make_secure(node, directory / "secure", *flags)
             extra_flags = shlex.join(["--http-port", str(node.http_port), *flags])
-            node.start_in_shell(f"{with_ports_of(cluster, line)} {extra_flags}", environ, directory)
+            arguments = arguments_of(f"{with_ports_of(cluster, line)} {extra_flags}")
+            node.start_command(arguments, environ, directory)
         if shutil.which("curl"):
             script = with_ports_of(cluster, "\n".join(["set -e", *usage]))
             result = subprocess.run(
@@ -57,6 +58,17 @@ def shell_environment(directory: Path, cluster: Cluster) -> dict[str, str]:
         "XDG_CONFIG_HOME": str(directory / "configuration"),
         "ANCHOR_ENDPOINTS": f"localhost:{cluster.nodes[0].http_port}",
     }
+
+
+def plain_arguments(line: str) -> list[str] | None:
+    """Return arguments that can be forked, if the line runs ``./anchor.pyz`` and needs no shell."""
+    found = re.fullmatch(r"\./anchor\.pyz ([\w ./:,=-]+)", line)
+    return [*command(), *found[1].split()] if found else None
+
+
+def arguments_of(line: str) -> list[str]:
+    """Return the arguments of a process that becomes this shell command."""
+    return plain_arguments(line) or ["sh", "-c", f"exec {line}"]
 
 
 def shell_blocks(page: str, heading: str) -> list[str]:

@@ -2,13 +2,13 @@
 
 import shutil
 import ssl
-import subprocess
 from contextlib import closing
 
 import pytest
 
 from anchor.security.names import set_default_directory
-from tests.cluster.harness.manual_setup import shell_blocks, shell_environment
+from tests.cluster import forking
+from tests.cluster.harness.manual_setup import plain_arguments, shell_blocks, shell_environment
 from tests.cluster.harness.secure import running_secure_cluster, with_certificate
 from tests.cluster.processes import RESPONSE_SECONDS
 from tests.security.pki import create_pki
@@ -28,7 +28,8 @@ class Administrator:
 
     def run(self, script):
         options = {"cwd": self.secure.parent, "env": self._environ, "text": True}
-        done = subprocess.run(["sh", "-ec", script], capture_output=True, check=False, **options)
+        arguments = plain_arguments(script) or ["sh", "-ec", script]
+        done = forking.run(arguments, capture_output=True, check=False, **options)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -68,6 +69,8 @@ def test_a_rotation_of_the_ca_excludes_a_stolen_host_and_nobody_else(tmp_path):
             node.stop()
             node.start()
             admin.run("./anchor.pyz ready --wait 1m")
+        # A leader is still ready for a moment after it has lost its majority.
+        eventually("both nodes commit", lambda: kept[0].request("PUT", "/kv/k")[0] == 200)
 
         # The old host trusts the new CA, so only the cluster's own check can exclude it.
         with (hosts / "node3/ca.crt").open("a") as trusted:

@@ -17,6 +17,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
+from tests.cluster import forking
+from tests.cluster.harness.manual_setup import arguments_of
 from tests.cluster.processes import ROOT, Cluster, command, running_cluster
 from tests.etcd.servers import EtcdCluster, Stubs, program, running_etcd
 from tests.support.ports import free_ports
@@ -42,6 +44,8 @@ issue peer etcd serverAuth,clientAuth subjectAltName=IP:$ADDRESS
 issue client billing clientAuth
 """
 ANONYMOUS = "etcdctl --endpoints https://host1:8001 --cacert ca.pem"
+# Only etcdctl gets these variables, because unusual ones prevent the forking of anchor.
+TIMEOUTS = "ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s"
 GUIDE = "anchor.pyz help etcd-tls"
 REFERENCE = "reference-etcd.md"
 
@@ -63,7 +67,10 @@ class Host:
         launcher = directory / "anchor.pyz"
         launcher.write_text(f'#!/bin/sh\nexec {shlex.join(command())} "$@"\n')
         launcher.chmod(0o755)
-        path = f"{Path(program('etcdctl')).parent}:{os.environ['PATH']}"
+        etcdctl = directory / "etcdctl"
+        etcdctl.write_text(f'#!/bin/sh\n{TIMEOUTS} exec {program("etcdctl")} "$@"\n')
+        etcdctl.chmod(0o755)
+        path = f"{directory}:{Path(program('etcdctl')).parent}:{os.environ['PATH']}"
         self._environment = os.environ | variables | {"PYTHONPATH": str(ROOT), "PATH": path}
 
     def _localize(self, line):
@@ -72,11 +79,11 @@ class Host:
         return line
 
     def start_server(self, server, line):
-        server.start_in_shell(self._localize(line), self._environment, self.directory)
+        server.start_command(arguments_of(self._localize(line)), self._environment, self.directory)
 
     def start(self, line, **options):
-        arguments = ["sh", "-c", f"exec {self._localize(line)}"]
-        return subprocess.Popen(arguments, cwd=self.directory, env=self._environment, **options)
+        arguments = arguments_of(self._localize(line))
+        return forking.Popen(arguments, cwd=self.directory, env=self._environment, **options)
 
     def run(self, line):
         with self.start(line, stdout=subprocess.PIPE, text=True) as process:
@@ -102,7 +109,6 @@ def create_hosts(directory, old, peer_port, client_port):
     common |= dict.fromkeys([":7001", ":2380"], f":{peer_port}")
     common |= dict.fromkeys([":8001", ":2379"], f":{client_port}")
     ports = {"ANCHOR_PORT": str(peer_port), "ANCHOR_HTTP_PORT": str(client_port)}
-    timeouts = {"ETCDCTL_DIAL_TIMEOUT": "60s", "ETCDCTL_COMMAND_TIMEOUT": "60s"}
     hosts = []
     for number, address in HOSTS.items():
         own = {
@@ -115,7 +121,7 @@ def create_hosts(directory, old, peer_port, client_port):
             "0.0.0.0": address,  # noqa: S104 - replaced, so that nothing listens there
         }
         home = directory / f"host{number}"
-        hosts.append(Host(home, own | common, XDG_CONFIG_HOME=str(home), **ports, **timeouts))
+        hosts.append(Host(home, own | common, XDG_CONFIG_HOME=str(home), **ports))
     return hosts
 
 
@@ -173,8 +179,19 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
         check_and_write(f"{HOSTS[3]}:{client_port}", keys)
 
 
+@pytest.fixture(scope="module")
+def certificates(tmp_path_factory):
+    """A directory that has the certificates and keys of each host under its address."""
+    directory = tmp_path_factory.mktemp("certificates")
+    subprocess.run(CREATE_CA.split(), cwd=directory, check=True)
+    for address in HOSTS.values():
+        script = f"mkdir {address}; cd {address}; ADDRESS={address}; {ISSUE}"
+        subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
+    return directory
+
+
 @contextmanager
-def restored_with_certificates(directory):
+def restored_with_certificates(directory, certificates):
     """Follow the move up to the restore, and yield the hosts and their nodes, not yet started."""
     save, _, restore = commands_under("Moving from etcd to anchor")
     peer_port, client_port = free_ports(2)
@@ -184,19 +201,18 @@ def restored_with_certificates(directory):
         old.call(pb.PutRequest(key=b"app/rate", value=b"19", lease=LEASE))
         hosts[0].run(save)
     hosts[0].run(restore)
-    hosts[0].run_script("cd ..", CREATE_CA)
     for host, address in zip(hosts, HOSTS.values(), strict=True):
-        host.run_script(f"ADDRESS={address}", ISSUE)
+        shutil.copytree(certificates / address, host.directory, dirs_exist_ok=True)
     ports = [peer_port] * 3 + [client_port] * 3
     with Cluster(directory, 3, hosts=list(HOSTS.values()), ports=ports) as cluster:
         yield hosts, cluster.nodes
 
 
-def test_errors_lead_to_the_steps_for_mutual_tls(tmp_path):
+def test_errors_lead_to_the_steps_for_mutual_tls(tmp_path, certificates):
     create, start, *use = commands_under("Moving from etcd with mutual TLS", REFERENCE)
     client = f"{ANONYMOUS} --cert client.pem --key client-key.pem"
     connection = "--endpoints host1:8001 --ca ca.pem --cert client.pem --key client-key.pem"
-    with restored_with_certificates(tmp_path) as (hosts, nodes):
+    with restored_with_certificates(tmp_path, certificates) as (hosts, nodes):
         first = hosts[0]
         as_in_etcd = start.replace("--secure ./admin", "").partition("--peer-cert-allowed")[0]
         assert GUIDE in first.error_of(as_in_etcd)
@@ -217,11 +233,11 @@ def test_errors_lead_to_the_steps_for_mutual_tls(tmp_path):
         assert "user name is empty" in first.error_of(f"{ANONYMOUS} get app/rate")
 
 
-def test_errors_lead_to_the_steps_for_server_certificates(tmp_path):
+def test_errors_lead_to_the_steps_for_server_certificates(tmp_path, certificates):
     create, start, *use = commands_under(
         "Moving from etcd with server certificates only", REFERENCE
     )
-    with restored_with_certificates(tmp_path) as (hosts, nodes):
+    with restored_with_certificates(tmp_path, certificates) as (hosts, nodes):
         first = hosts[0]
         assert GUIDE in first.error_of(start.replace("--secure ./secure/node1", ""))
         assert create in first.run(f"./{GUIDE}")
