@@ -17,7 +17,7 @@ import yaml
 from tests.agent.discovery.programs import SERVER
 from tests.docs.pages import README
 from tests.etcd.servers import program
-from tests.packaging.built_file import pyz
+from tests.packaging.built_file import PATH, copy_cache, pyz, pyz_cache
 from tests.packaging.containers import OFFLINE
 from tests.support.waiting import eventually
 from tests.tui.pty_terminal import Terminal
@@ -25,7 +25,7 @@ from tests.tui.pty_terminal import Terminal
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-__all__ = ["pyz"]
+__all__ = ["pyz", "pyz_cache"]
 
 pytestmark = [
     pytest.mark.system,
@@ -62,13 +62,14 @@ def running(shell: list[str], line: str, log_path: Path) -> Iterator[None]:
 
 
 @pytest.fixture
-def empty_shell(pyz: Path, tmp_path: Path) -> Iterator[list[str]]:
+def empty_shell(pyz: Path, pyz_cache: Path, tmp_path: Path) -> Iterator[list[str]]:
     """Return the prefix to run a line beside ``anchor.pyz``, in a network without any node."""
     shutil.copy(pyz, tmp_path / "anchor.pyz")
+    copy_cache(pyz_cache, tmp_path / ".cache/anchor")
     programs = Path(program("etcdctl")).parent
     environment = [
         *("env", "--ignore-environment", f"--chdir={tmp_path}", f"HOME={tmp_path}"),
-        *(f"PATH={os.environ['PATH']}:{programs}", "TERM=xterm-256color", "LANG=C.UTF-8"),
+        *(f"PATH={PATH}:{programs}", "TERM=xterm-256color", "LANG=C.UTF-8"),
     ]
     holder = [*OFFLINE, "sh", "-c", "echo up && exec cat"]  # ends when its input is closed
     with subprocess.Popen(holder, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as network:

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parent.parent.parent
 # The interpreter that runs the tests, outside their virtual environment.
 PYTHON = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
+# With this PATH, the file finds that interpreter directly, and not through a slow shim of pyenv.
+PATH = f"{PYTHON.parent}:{os.environ['PATH']}"
 MAX_SIZE_BYTES = 40_000_000
 
 
@@ -72,16 +74,37 @@ def back_up_to_s3(*program: str | Path, s3: Prefix, directory: Path) -> None:
     run(*command, "snapshot", "info", made[1], f"--identity={key}")
 
 
+def shared_directory(factory: pytest.TempPathFactory) -> Path:
+    """Return the temporary directory that all workers of this run share."""
+    own = factory.getbasetemp()
+    return own.parent if "PYTEST_XDIST_WORKER" in os.environ else own
+
+
 def build_once(factory: pytest.TempPathFactory, name: str, *options: str) -> Path:
     """Return a file that all workers of this run share. The first one to ask builds it."""
-    shared = factory.getbasetemp()
-    if "PYTEST_XDIST_WORKER" in os.environ:
-        shared = shared.parent
-    built = shared / name / "anchor.pyz"
+    built = shared_directory(factory) / name / "anchor.pyz"
     with locked(built.parent):
         if not built.exists():
             build(ROOT, built, PYTHON, *options)
     return built
+
+
+def unpack_once(factory: pytest.TempPathFactory, name: str, file: Path) -> Path:
+    """Return the cache that a first start leaves. A copy of it saves compiling every module."""
+    cache = shared_directory(factory) / name / "cache"
+    with locked(cache.parent):
+        if not cache.exists():
+            # The bytecode names its sources, which must not outlast a copy that a test deletes.
+            partial = cache.with_name("partial")
+            run("env", f"SHIV_ROOT={partial}", PYTHON, file, "--version")
+            partial.rename(cache)
+    return cache
+
+
+def copy_cache(cache: Path, destination: Path) -> None:
+    """Copy ``pyz_cache`` or ``standalone_cache``. The next start verifies the copy."""
+    destination.parent.mkdir(parents=True, exist_ok=True)
+    run("cp", "-R", cache, destination)
 
 
 @pytest.fixture(scope="session")
@@ -95,3 +118,15 @@ def standalone(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The file with its own CPython: ``$STANDALONE_UNDER_TEST``, or a new one."""
     named = os.environ.get("STANDALONE_UNDER_TEST")
     return Path(named or build_once(tmp_path_factory, "standalone", "--standalone"))
+
+
+@pytest.fixture(scope="session")
+def pyz_cache(tmp_path_factory: pytest.TempPathFactory, pyz: Path) -> Path:
+    """The unpacked plain file, which tests may only copy."""
+    return unpack_once(tmp_path_factory, "plain", pyz)
+
+
+@pytest.fixture(scope="session")
+def standalone_cache(tmp_path_factory: pytest.TempPathFactory, standalone: Path) -> Path:
+    """The unpacked standalone file, which tests may only copy."""
+    return unpack_once(tmp_path_factory, "standalone", standalone)

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.packaging.built_file import pyz, standalone
+from tests.packaging.built_file import pyz, pyz_cache, standalone, standalone_cache
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["pyz", "standalone"]
+__all__ = ["pyz", "pyz_cache", "standalone", "standalone_cache"]
 
 
 @pytest.fixture

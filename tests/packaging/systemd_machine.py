@@ -31,6 +31,7 @@ ENVIRONMENT = {
     "XDG_CACHE_HOME": "/var/cache/root",
     "XDG_CONFIG_HOME": "/root/.machine-config",  # without the default certificates of this host
 }
+ROOT_CACHE = f"{ENVIRONMENT['XDG_CACHE_HOME']}/anchor"
 
 # Runs as root in the new namespaces. $1 is an empty directory for the overlay.
 _BOOT = r"""
@@ -133,6 +134,12 @@ class Machine:
     def _is_up(self) -> bool:
         assert self._process.poll() is None, "systemd has exited"
         return self.run("systemctl", "is-system-running").stdout.strip() == "running"
+
+    def fill_cache(self, source: Path, cache: str = ROOT_CACHE) -> None:
+        """Copy the builds of ``pyz_cache``. Whoever comes to own the cache can update them."""
+        script = 'install -dm700 "$1" && cp -R "$0"/* "$1" && chmod 777 "$1"/*'
+        done = self.run("sh", "-c", script, source, cache)
+        assert done.returncode == 0, done.stderr
 
     def run(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
         """Run a command in the machine as root."""

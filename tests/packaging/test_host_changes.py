@@ -17,7 +17,7 @@ import pytest
 
 from tests.backup.locations.keys import new_identity
 from tests.packaging import smoke
-from tests.packaging.built_file import PYTHON
+from tests.packaging.built_file import PYTHON, copy_cache
 from tests.packaging.interpreters import OTHERS, find_python
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
@@ -75,7 +75,10 @@ class Host:
 
 @pytest.fixture
 def host(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Host]:
-    pyz = request.getfixturevalue(getattr(request, "param", "pyz"))
+    """A host on which the file is already unpacked."""
+    kind = getattr(request, "param", "pyz")
+    pyz = request.getfixturevalue(kind)
+    copy_cache(request.getfixturevalue(f"{kind}_cache"), tmp_path / "cache")
     with ExitStack() as cleanup:
         cleanup.callback(lambda: print(smoke.logs(tmp_path)))
         yield Host(tmp_path, pyz, cleanup)
@@ -141,8 +144,9 @@ def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) ->
         assert smoke.request(host.port, "GET", path)[0] == 200, path
     status, body = smoke.request(host.port, "POST", "/v3/maintenance/snapshot", b"{}")
     assert (status, b'"blob"' in body) == (200, True)
-    wait_for_backups(host, node)
     wait_for_more(cron.log, "has run", 2)
+    cron.process.terminate()  # Each of its runs now has to compile modules.
+    wait_for_backups(host, node)
     assert not re.search("Traceback|No module|No such file", node.log.read_text())
 
     os.kill(*children(node.process.pid), signal.SIGKILL)  # only now does the supervisor import
@@ -150,7 +154,9 @@ def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) ->
     assert re.search('"critical".*terminated by SIGKILL', node.log.read_text())
 
 
-def test_programs_start_if_the_cache_goes_right_after_its_check(host: Host) -> None:
+def test_programs_start_if_the_cache_goes_right_after_its_check(
+    host: Host, pyz_cache: Path
+) -> None:
     hook = f"""if True:
         import runpy, shutil, sys
         def clean(event, arguments):
@@ -163,6 +169,7 @@ def test_programs_start_if_the_cache_goes_right_after_its_check(host: Host) -> N
     host.start_node()
     assert not host.cache.exists()
     assert smoke.request(host.port, "GET", "/ui/")[0] == 200
+    copy_cache(pyz_cache, host.cache)
     assert host.run("lock", "job", "--", "echo", "has run") == "has run\n"
     assert not host.cache.exists()
 
@@ -219,17 +226,20 @@ def test_a_node_that_waits_for_space_restarts_after_the_host_has_changed(host: H
         eventually("the node has restarted", host.accepts_writes, SECONDS)
 
 
-@with_both_files
+@pytest.mark.parametrize("kind", ["pyz", "standalone"])
 @pytest.mark.parametrize("options", ["size=60m", "size=300m,nr_inodes=100"])
-def test_a_start_without_space_cleans_up_and_gives_advice(host: Host, options: str) -> None:
-    host.cache.mkdir()
+def test_a_start_without_space_cleans_up_and_gives_advice(
+    kind: str, options: str, request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
+    file = shutil.copy(request.getfixturevalue(kind), tmp_path)
+    (cache := tmp_path / "cache").mkdir()
     # The file would turn to the temporary directories next, so they are read-only here.
     script = f"""
         mount -o rbind,ro /tmp /tmp && mount -o rbind,ro /var/tmp /var/tmp &&
-            mount -t tmpfs -o {options},mode=700 none {host.cache} || exit
-        env -i SHIV_ROOT={host.cache} {host.python} {host.pyz} --version
+            mount -t tmpfs -o {options},mode=700 none {cache} || exit
+        env -i SHIV_ROOT={cache} {PYTHON} {file} --version
         echo $?
-        find {host.cache} -mindepth 1 -not -name '*.lock'
+        find {cache} -mindepth 1 -not -name '*.lock'
     """
     command = ["unshare", "--map-root-user", "--mount", "sh", "-c", script]
     result = subprocess.run(command, capture_output=True, text=True, check=False)

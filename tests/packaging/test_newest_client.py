@@ -8,18 +8,20 @@ import sys
 
 import pytest
 
-from tests.packaging.built_file import ROOT
+from tests.packaging.built_file import PATH, ROOT, copy_cache
 from tests.packaging.interpreters import TOO_NEW, find_python
 
 CREATE_ENVIRONMENT = "from tests.__main__ import environment; print(environment((('client',),)))"
 
 
 @pytest.mark.long
-def test_the_tests_of_the_client_and_the_fixtures_pass(pyz, tmp_path):
+def test_the_tests_of_the_client_and_the_fixtures_pass(pyz, pyz_cache, tmp_path):
     create = [find_python(TOO_NEW), "-c", CREATE_ENVIRONMENT]
     python = subprocess.check_output(create, cwd=ROOT, text=True).strip()
     inherited = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
     servers = {"ANCHOR_BINARY": str(pyz.resolve()), "TEST_SERVER_PYTHON": sys.executable}
-    command = [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}"]
+    copy_cache(pyz_cache, tmp_path / "cache")
+    servers |= {"PATH": PATH, "SHIV_ROOT": str(tmp_path / "cache")}
+    command = [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}/run"]
     command += ["tests/client", "tests/testing/test_plugin.py"]
     assert subprocess.call(command, cwd=ROOT, env=inherited | servers) == 0

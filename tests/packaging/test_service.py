@@ -29,6 +29,7 @@ pytestmark = [
 ]
 
 DATA = "/var/lib/anchor/data"
+CACHE = "/var/cache/anchor"
 
 OLD_UNIT = f"""\
 [Service]
@@ -50,23 +51,25 @@ MOUNT_WITHOUT_SERVER = (
 
 
 @pytest.fixture(scope="module")
-def booted(tmp_path_factory: pytest.TempPathFactory, pyz: Path) -> Iterator[Machine]:
-    """Boot systemd once, after the file under test has been built."""
-    assert pyz.exists()
+def booted(tmp_path_factory: pytest.TempPathFactory, pyz_cache: Path) -> Iterator[Machine]:
+    """Boot systemd once, after the file under test has been built and unpacked."""
     with Machine(tmp_path_factory.mktemp("systemd")) as machine:
+        machine.fill_cache(pyz_cache)
         yield machine
 
 
 @pytest.fixture
-def machine(booted: Machine) -> Iterator[Machine]:
+def machine(booted: Machine, pyz_cache: Path, request: pytest.FixtureRequest) -> Iterator[Machine]:
     """The booted machine. The service, its user and its data are removed after each test."""
+    if not request.node.get_closest_marker("extended"):  # those have the time to unpack the file
+        booted.fill_cache(pyz_cache, CACHE)
     yield booted
     print(booted.run("journalctl", "--unit=anchor", "--output=cat").stdout)
     if booted.run("test", "-e", "/usr/local/bin/anchor.pyz").returncode == 0:
         run(booted, "anchor.pyz", "uninstall")
     if booted.run("id", "anchor").returncode == 0:  # it existed before, or it owns backups
         run(booted, "userdel", "anchor")
-    run(booted, "rm", "-rf", "/var/lib/anchor")
+    run(booted, "rm", "-rf", "/var/lib/anchor", CACHE)
 
 
 def run(machine: Machine, *command: str | Path) -> str:
@@ -250,7 +253,7 @@ def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
     machine: Machine, pyz: Path, standalone: Path
 ) -> None:
     def cache() -> str:
-        return run(machine, "ls", "/var/cache/anchor")
+        return run(machine, "ls", CACHE)
 
     run(machine, PYTHON, pyz, "install", "--id=node1")
     run(machine, "anchor.pyz", "put", "k", "kept", "--timeout=60")
@@ -270,11 +273,12 @@ def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
 
 
 def test_install_gives_the_service_no_file_that_its_data_links_to(
-    machine: Machine, pyz: Path
+    machine: Machine, pyz: Path, pyz_cache: Path
 ) -> None:
     install = (PYTHON, pyz, "install", "--id=node1", "--dir=/srv/linking")
     run(machine, *install)
     run(machine, "anchor.pyz", "uninstall")
+    machine.fill_cache(pyz_cache, CACHE)
     run(machine, "sh", "-c", "touch /srv/private && ln -s /srv/private /srv/linking/link")
     assert "changed the owner of /srv/linking" in run(machine, *install)
     assert run(machine, "stat", "--format=%U", "/srv/private") == "root\n"

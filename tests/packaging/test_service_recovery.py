@@ -44,11 +44,14 @@ def step(name: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def installed(tmp_path_factory: pytest.TempPathFactory, pyz: Path) -> Iterator[Machine]:
+def installed(
+    tmp_path_factory: pytest.TempPathFactory, pyz: Path, pyz_cache: Path
+) -> Iterator[Machine]:
     """A machine whose stopped service has one key, an encrypted archive and a backup in /root."""
     directory = tmp_path_factory.mktemp("recovery")
     recipient = new_identity(directory / "backup.key")
     with Machine(directory) as machine:
+        machine.fill_cache(pyz_cache)  # `install` has to create that of the service.
         shell(
             machine,
             f"""chmod 700 /root; install -m600 {directory}/backup.key /root

@@ -13,6 +13,7 @@ import pytest
 
 from tests.cli.process.namespaces import require_namespaces
 from tests.packaging import smoke
+from tests.packaging.built_file import copy_cache
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
 from tests.support.programs import debian
@@ -149,11 +150,12 @@ def test_a_host_without_glibc_gets_a_one_line_error(script, tmp_path):
 
 
 @pytest.fixture(scope="module")
-def node(standalone, tmp_path_factory):
+def node(standalone, standalone_cache, tmp_path_factory):
     """The variables for the clients of a running node."""
     directory, (port, http_port) = tmp_path_factory.mktemp("node"), free_ports(2)
     flags = "--id=n", f"--port={port}", f"--http-port={http_port}", f"--dir={directory}/data"
     variables = {"HOME": str(directory), "ANCHOR_ENDPOINTS": f"127.0.0.1:{http_port}"}
+    copy_cache(standalone_cache, directory / ".cache/anchor")
     with ExitStack() as cleanup:
         smoke.start(["env", "-i", f"HOME={directory}", standalone, *flags], directory, "n", cleanup)
         smoke.wait_for("a write", lambda: smoke.try_put(http_port, "app/key", b"value"))
