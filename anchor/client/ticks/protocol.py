@@ -14,7 +14,6 @@
 from __future__ import annotations
 
 import json
-import math
 import os
 import secrets
 import socket
@@ -34,6 +33,7 @@ from anchor.client.ticks.schedule import seconds_of, to_datetime, to_ms
 from anchor.client.transactions import Key
 from anchor.conventions.defaults import TICK_GRACE_SECONDS
 from anchor.conventions.revisions import time_ms_of
+from anchor.conventions.warning_limiter import WarningLimiter
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -134,7 +134,7 @@ class TickProtocol:
         self._pending: _Claim | None = None  # its transaction may have been applied
         self._may_write = False
         self._is_unavailable = False
-        self._warned_at: dict[str, float] = {}
+        self._warnings = WarningLimiter(REPEAT_WARNING_SECONDS)
 
     @property
     def next_time(self) -> datetime:
@@ -270,8 +270,7 @@ class TickProtocol:
             self._log(INFO, "the cluster is available again")
 
     def _warn(self, kind: str, message: str) -> None:
-        if clock() >= self._warned_at.get(kind, -math.inf) + REPEAT_WARNING_SECONDS:
-            self._warned_at[kind] = clock()
+        if self._warnings.allow(clock(), kind):
             self._log(WARNING, message)
 
     def _log(self, level: int, message: str) -> None:
