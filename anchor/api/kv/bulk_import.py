@@ -110,20 +110,20 @@ class BulkImport:
         return response._replace(headers=response.headers + revision_header(revision))
 
     def _read_all(self, read: Callable[[int], bytes]) -> None:
-        rest = b""
+        rest = bytearray()  # grows in place, because a line can have megabytes
         yielder = Yielder()
         while chunk := read(_READ_BYTES):
             block, end, remainder = chunk.rpartition(b"\n")
             if end:
                 self._add_lines(b"".join((rest, block, end)))
-                rest = remainder
+                rest = bytearray(remainder)
             else:
                 rest += chunk
             if len(rest) > self._reader.max_line_bytes:
                 raise self._reader.line_too_long()
             yielder.maybe_yield()
         if rest:
-            self._add_lines(rest + b"\n")
+            self._add_lines(bytes(rest) + b"\n")
 
     def _add_lines(self, block: bytes) -> None:
         """Add complete lines to the batch, and submit the batch whenever it is full."""
