@@ -31,9 +31,10 @@ copy_checkout() ( # copy_checkout DIRECTORY: the history and the working tree, w
 # Environments and fetched programs contain absolute paths, so a copy that keeps them between runs
 # needs a fixed place. They are discarded when a file that decides their contents has changed.
 readonly CACHES=(.cache .mypy_cache)
-readonly CACHE_INPUTS=(.build/*.{py,sha256,txt} tests/support/programs/*.py)
+readonly CACHE_INPUTS=(.build/*.{sha256,txt} .build/{conda_forge,cpython,environments}.py
+    tests/support/programs/{conda,debian,golang,pypi}.py)
 
-claim_workspace() { # claim_workspace DIRECTORY: fails if another run is using it
+claim_workspace() { # claim_workspace DIRECTORY: locks it with descriptor 9, unless it is in use
     mkdir -p "$1" && exec 9>"$1/lock" && flock --nonblock 9
 }
 
@@ -48,6 +49,7 @@ renew_checkout() { # renew_checkout WORKSPACE PYTHON: replaces all of its copy b
             mv --no-target-directory "$1/checkout/$name" "$1/new/$name"
         fi
     done
+    rm -f "$1"/new/.cache/debian/*/apt.conf # a further package needs current lists
     rm -rf "$1/checkout"
     echo "$key" >"$1/key"
     mv "$1/new" "$1/checkout"
@@ -110,5 +112,5 @@ prepare_user() { # prepare_user WORKSPACE PYTHON: fills the workspace, and enter
 
 as_user() { # as_user [NAME=VALUE]... COMMAND...
     setpriv --reuid=nobody --regid="$(id -g nobody)" --clear-groups \
-        env --ignore-environment "${user_environment[@]}" "$@"
+        env --ignore-environment "${user_environment[@]}" "$@" 9>&-
 }

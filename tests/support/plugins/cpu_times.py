@@ -1,7 +1,8 @@
 """A pytest plugin that prints the CPU time of each test file with ``--cpu-times`` (Linux).
 
 The time includes the processes that a test starts. Unlike pytest's ``--durations``, it hardly
-depends on what the other workers do, so it shows which tier can afford a test.
+depends on what the other workers do, so it shows which tier can afford a test. It omits
+orphans, such as the main process of a killed node, so a cluster test may cost twice its figure.
 """
 
 from __future__ import annotations
