@@ -58,12 +58,12 @@ def test_bytes_written_are_the_mean_over_all_requests():
     assert str(row).endswith("disk ratio 0.50")
 
 
-def test_the_summary_marks_the_better_store_and_adds_the_worst_workload():
+def test_the_summary_adds_the_worst_workload():
     killed = Row("killed", "", 0, {OURS: [{"value": 2}], ETCD: [{"value": 1}]})
     assert summary.tabulate([*ROWS, compared("lock", 2, 3)], [killed]).splitlines()[2:] == [
-        "| Put, 4 clients | **12,300/s** | 1,540/s |",
-        "| List, 4 clients (anchor's worst of 3 workloads) | 1.00/s | **2.00/s** |",
-        "| Failover after the leader crashes | 2.00 s | **1.00 s** |",
+        "| Put, 4 clients | 12,300/s | 1,540/s |",
+        "| List, 4 clients (anchor's worst of 3 workloads) | 1.00/s | 2.00/s |",
+        "| Failover after the leader crashes | 2.00 s | 1.00 s |",
     ]
 
 

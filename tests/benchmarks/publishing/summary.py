@@ -35,14 +35,11 @@ def tabulate(workloads: Sequence[Row], others: Sequence[Row]) -> str:
         if row.name in RATES or row is worst
     ]
     lines += [_line(row, *COSTS[row.name]) for row in others if row.name in COSTS]
-    return table(["Medians; the better one is bold", OURS, ETCD], lines)
+    return table(["Median", OURS, ETCD], lines)
 
 
 def _line(row: Row, title: str, figure: str, unit: str) -> list[str]:
-    medians = [row.median(store, figure) for store in (OURS, ETCD)]
-    best = number(max(medians) if figure == "rate" else min(medians))
-    cells = (f"**{text}{unit}**" if text == best else text + unit for text in map(number, medians))
-    return [title, *cells]
+    return [title, *(number(row.median(store, figure)) + unit for store in (OURS, ETCD))]
 
 
 def conditions(setups: Sequence[Setup]) -> str:
