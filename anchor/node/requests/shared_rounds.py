@@ -15,6 +15,9 @@ other by at most that much. A member that stays out of step rarely waits (``Back
 Large forwarded batches gain little, and are not held.
 
 To Raft, a held batch is like one that was delayed in the network.
+
+With 64 clients, this saves 5 to 10% of a put's CPU time, and raises the rate by about 3%:
+``python -m tests.benchmarks.special_cases shared-rounds``.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ def test_a_bundle_has_every_member_and_no_planted_secret(tmp_path, s3_url):
     cluster = Cluster(tmp_path, 3, "--slow-threshold", "1ms", *witness)
     one, two, three = cluster.nodes
     leaking = "sh -c 'echo planted-output; exit 1' planted-argument"
-    archive_to = ("--backup-continuous", "--backup-to")  # other backups wait for an idle CPU
+    archive_to = ("--backup-continuous", "--backup-to")  # other backups have a low priority
     make_secure(one, certificates, *archive_to, str(backups), "--backup-then", leaking)
     make_secure(two, certificates, *archive_to, "s3://bucket/anchor")
     make_secure(three, certificates)
