@@ -1,13 +1,15 @@
 """A pytest plugin that prints the CPU time of each test file with ``--cpu-times`` (Linux).
 
 The time includes the processes that a test starts. Unlike pytest's ``--durations``, it hardly
-depends on what the other workers do, so it shows which tier can afford a test. It omits
-orphans, such as the main process of a killed node, so a cluster test may cost twice its figure.
+depends on what the other workers do, so it shows which tier can afford a test. The exceptions
+are tests with a constant load, and daemons, which leave the tree of processes and are not counted.
 """
 
 from __future__ import annotations
 
 import os
+import signal
+import sys
 import time
 from collections import Counter
 from contextlib import suppress
@@ -34,7 +36,14 @@ class CpuTimes:
 
     def __init__(self) -> None:
         self._counted_seconds = 0.0
+        self._orphaned_seconds = 0.0
         self._seconds_by_file: Counter[str] = Counter()
+        sys.addaudithook(self._count_orphans)
+
+    def _count_orphans(self, event: str, arguments: tuple[int, ...]) -> None:
+        """Count the children of a process that is about to be killed, such as a supervisor."""
+        if event in {"os.kill", "os.killpg"} and arguments[1] == signal.SIGKILL:
+            self._orphaned_seconds += _seconds_below(str(arguments[0]))
 
     def pytest_collection_finish(self) -> None:
         self._counted_seconds = _used_seconds()
@@ -43,7 +52,8 @@ class CpuTimes:
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         report = yield
         if report.when == "teardown":  # the test's own patches are undone
-            before, self._counted_seconds = self._counted_seconds, _used_seconds()
+            before = self._counted_seconds
+            self._counted_seconds = _used_seconds() + self._orphaned_seconds
             # The total falls when a descendant is orphaned, as Chromium's are at its exit.
             report.cpu_seconds = max(0.0, self._counted_seconds - before)
         return report
@@ -60,9 +70,12 @@ class CpuTimes:
 def _used_seconds() -> float:
     """Return the CPU time of this process and of all its descendants, running or not."""
     times = os.times()
-    ticks = sum(map(_ticks_of_tree, _children("self")))
     exited_seconds = times.children_user + times.children_system
-    return time.process_time() + exited_seconds + ticks / os.sysconf("SC_CLK_TCK")
+    return time.process_time() + exited_seconds + _seconds_below("self")
+
+
+def _seconds_below(process: str) -> float:
+    return sum(map(_ticks_of_tree, _children(process))) / os.sysconf("SC_CLK_TCK")
 
 
 def _ticks_of_tree(process: str) -> int:
