@@ -51,7 +51,7 @@ def test_recovery_of_the_stale_node_fences_the_survivor(tmp_path):
         eventually("the survivor steps down", lambda: survivor.status()["leader_id"] is None)
         assert survivor.witness()["state"] == "fenced"
         assert not survivor.put("refused")
-        survivor.kill()
+        survivor.kill_and_wait()
 
         stale.start()
         assert stale.lacks(["before", "degraded"]) == ["degraded"]
@@ -75,7 +75,7 @@ def test_restored_cluster_never_uses_the_record_of_the_original(tmp_path):
         survivor = original.degrade(original.nodes[0])
         backup.write_bytes(survivor.request("GET", "/snapshot")[2])
         cluster_id = survivor.status()["cluster_id"]
-        survivor.kill()
+        survivor.kill_and_wait()
         record = original.stored_record()
 
         restored = Pair(elsewhere, *SHORT_TIMEOUTS, location=original.location)
@@ -115,7 +115,7 @@ def test_a_survivor_that_was_rolled_back_stops_and_leaves_the_decision_to_recove
             survivor.start()
             eventually("the survivor stops", lambda: survivor.has_exited)
             assert survivor.log_path.read_text().count("acknowledged writes are lost") == count
-            survivor.kill()
+            survivor.kill_and_wait()
 
         start_and_stop(1)
         with pair.witness_outage():
@@ -134,12 +134,12 @@ def test_the_archive_is_offered_before_a_recovery(tmp_path):
         await_archived(stale)
         survivor = pair.degrade(stale)
         await_archived(survivor)
-        survivor.kill()
+        survivor.kill_and_wait()
         stale.start()
         offer = f"snapshot restore {location}"
         eventually("the log offers it", lambda: offer in stale.log_path.read_text())
         assert "snapshot restore" in wait_for(stale, "quorum", "fail")["advice"]
-        stale.kill()
+        stale.kill_and_wait()
         assert offer in recover(stale.directory, "--show")
         assert '"degraded"' in run_cli("export", "--archive", location).stdout
 
