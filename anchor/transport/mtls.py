@@ -6,14 +6,14 @@ rejects messages whose sender the certificate does not cover. User certificates 
 An ordinary certificate that :mod:`anchor.security.identities` accepts covers every ID.
 
 While TLS is being enabled or disabled, a cluster has nodes of both kinds. A permissive node accepts
-plaintext connections, and redials in plaintext if a peer does not support TLS.
+plaintext connections, and redials in plaintext if a peer does not support TLS. Every dial tries TLS
+first, because the peer may have restarted in strict mode since the last one.
 """
 
 from __future__ import annotations
 
 import logging
 import ssl
-import time
 from contextlib import suppress
 from socket import SHUT_WR
 from typing import TYPE_CHECKING
@@ -39,7 +39,6 @@ _log = logging.getLogger("anchor.transport")
 
 _DRAIN_SECONDS = 1.0
 _PAUSE_SECONDS = 0.01
-_PLAINTEXT_SECONDS = 10.0  # how long to remember that an address does not support TLS
 _NO_TLS = "WRONG_VERSION_NUMBER"  # OpenSSL's error for a plaintext response
 _TLS_REQUIRED_HTTP_RESPONSE = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
@@ -62,8 +61,6 @@ class PeerTls:
     def __init__(self, credentials: Credentials, *, is_permissive: bool) -> None:
         self._credentials = credentials
         self._is_permissive = is_permissive
-        # address -> until when to dial it in plaintext
-        self._plaintext_until: dict[object, float] = {}
         self.on_rejected: Callable[[str, str], None] = lambda _host, _reason: None
         self.on_rejected_by_peer: Callable[[str, str], None] = lambda _host, _reason: None
         self.warn: Callable[[str], None] = _log.warning
@@ -103,10 +100,6 @@ class PeerTls:
             self._reject(host, rejection)
         return Handshake(tls_session, nodes=nodes, rejection=rejection)
 
-    def use_plaintext(self, address: tuple[str, int]) -> bool:
-        """Return whether to dial in plaintext, because the address recently did not support TLS."""
-        return self._is_permissive and self._plaintext_until.get(address, 0.0) > time.monotonic()
-
     def connect(
         self, sock: socket.socket, address: tuple[str, int], expected_id: str
     ) -> Handshake | None:
@@ -120,7 +113,6 @@ class PeerTls:
                 tls_session = run_handshake(sock, current.to_nodes, is_peer=True)
         except OSError as error:
             if self._is_permissive and getattr(error, "reason", _NO_TLS) == _NO_TLS:
-                self._plaintext_until[address] = time.monotonic() + _PLAINTEXT_SECONDS
                 return None
             raise CallFailed(Status.UNAVAILABLE, describe_error(error)) from None
         nodes, rejection = _identify(current, tls_session)

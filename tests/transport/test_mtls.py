@@ -22,6 +22,7 @@ from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
 from anchor.transport.requests import AdminRequest, Promote
 from tests.security.pki import create_pki, files_in
+from tests.support.ports import free_ports
 from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
 from tests.transport.incoming.caller import Caller
 from tests.transport.snapshot_peers import MESSAGE, Receiver, manifest_of
@@ -230,6 +231,20 @@ def test_permissive_node_communicates_with_plaintext_and_tls_nodes(
     net.share_members()
     for one, other in ("ab", "ba", "bc", "cb"):
         exchange_append(net, one, other)
+
+
+def test_permissive_node_uses_tls_as_soon_as_a_plaintext_peer_requires_it(
+    net: Network, directory: Path
+) -> None:
+    net.tls["b"] = load_tls(directory / "b", is_permissive=True)
+    (port,) = free_ports(1)
+    plain, permissive = net.add("a", port).transport, net.add("b").transport
+    address = net.members["a"].address
+    assert permissive.identify(address, 30).member_id == "a"
+    plain.stop(0.2)
+    net.tls["a"] = load_tls(directory / "a")
+    net.add("a", port)
+    assert permissive.identify(address, 30).member_id == "a"
 
 
 def test_reloaded_certificates_apply_only_to_new_connections(

@@ -129,7 +129,7 @@ class Connector:
         with suppress(OSError):  # it was reset already, which its first use reports
             self.endpoint = sock.family, sock.getpeername()
         tls = self._tls
-        if tls is None or tls.use_plaintext(self._host_and_port):
+        if tls is None:
             return RpcConnection(sock, self.address)
         try:
             handshake = tls.connect(sock, self._host_and_port, self._expected_id)
