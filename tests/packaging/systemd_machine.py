@@ -136,7 +136,7 @@ class Machine:
         return self.run("systemctl", "is-system-running").stdout.strip() == "running"
 
     def fill_cache(self, source: Path, cache: str = ROOT_CACHE) -> None:
-        """Copy the builds of ``pyz_cache``. Whoever comes to own the cache can update them."""
+        """Copy the builds of ``pyz_cache``. Any later owner of the cache can update them."""
         script = 'install -dm700 "$1" && cp -R "$0"/* "$1" && chmod 777 "$1"/*'
         done = self.run("sh", "-c", script, source, cache)
         assert done.returncode == 0, done.stderr
