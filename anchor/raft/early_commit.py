@@ -99,9 +99,12 @@ class Offers:
         return log.persisted_index if may_offer else log.commit_index
 
     def make(self, follower: Progress, last_index: int) -> int:
-        """Record and return the offer for a message that ends at ``last_index``, or 0."""
-        wanted = last_index if follower.eager else follower.commit_wanted
-        index = min(wanted, last_index, self.limit_for(follower))
+        """Record and return the offer for a message that ends at ``last_index``, or 0.
+
+        It includes entries that the follower does not wait for. The follower prepares a whole round
+        during its fsync, and would have to repeat that work if only a part were committed.
+        """
+        index = min(last_index, self.limit_for(follower))
         if index <= self._log.commit_index:
             return 0
         follower.offered_index = max(follower.offered_index, index)

@@ -62,6 +62,14 @@ def test_the_offer_replaces_the_commit_update():
     assert [m.sender for m in sent if type(m) is AppendEntriesResponse] == ["n2", "n3"]
 
 
+def test_an_offer_includes_the_later_entries_of_the_same_round():
+    cluster = offering()
+    own = cluster["n1"].propose(b"from n2").last_index
+    cluster["n1"].raft.notify_on_commit("n2", own)
+    last = propose_for(cluster, "n3", "n1", "n2")
+    assert cluster["n1"].raft.commit_index < own < last == cluster["n2"].raft.commit_index
+
+
 def test_an_eager_follower_gets_offers_for_the_entries_of_others():
     cluster = offering()
     cluster["n3"].raft.set_eager(True)
