@@ -123,10 +123,6 @@ class ServerProcess(ABC):
             environment.setdefault("ANCHOR_WORKERS", "0")
         self.start_command(self.command_line(), environment, self.sources)
 
-    def start_in_shell(self, line: str, environment: Mapping[str, str], cwd: Path) -> None:
-        """Start the server with a shell command, such as one from the manual."""
-        self.start_command(["sh", "-c", f"exec {line}"], environment, cwd)
-
     def start_command(
         self,
         command_line: Sequence[str],

@@ -11,7 +11,7 @@ import subprocess
 import textwrap
 from typing import TYPE_CHECKING
 
-from tests.cluster.harness.manual_setup import with_ports_of
+from tests.cluster.harness.manual_setup import arguments_of, with_ports_of
 from tests.cluster.processes import ROOT, Cluster, command, running_cluster
 from tests.support.waiting import eventually
 
@@ -58,7 +58,7 @@ class Operator:
     def _start_node(self, line: str) -> None:
         """Start a node in the background."""
         node = self._cluster.nodes[int(line.split()[2].removeprefix("node")) - 1]
-        node.start_in_shell(line, self._environ, self._directory)
+        node.start_command(arguments_of(line), self._environ, self._directory)
 
     def _run_on_terminal(self, line: str) -> str:
         """Run a command on a terminal, and enter the node's ID at the confirmation prompt."""

@@ -19,7 +19,12 @@ from copy import copy
 import pytest
 
 from anchor.security import pki_directory
-from tests.cluster.harness.manual_setup import shell_blocks, shell_environment, with_ports_of
+from tests.cluster.harness.manual_setup import (
+    arguments_of,
+    shell_blocks,
+    shell_environment,
+    with_ports_of,
+)
 from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.etcd.servers import program
 from tests.security.ordinary import BOTH, CLIENT, Issued
@@ -117,7 +122,7 @@ def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_pat
 
     def start_node(node):
         line = with_ports_of(cluster, start.replace("$N", node.node_id[-1]))
-        node.start_in_shell(f"{line} --http-port {node.http_port}", environ, tmp_path)
+        node.start_command(arguments_of(f"{line} --http-port {node.http_port}"), environ, tmp_path)
 
     def wait_until_loaded(step, ca, user, *, is_accepted=True):
         def has_loaded(node):

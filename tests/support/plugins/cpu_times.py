@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 import time
 from collections import Counter
 from contextlib import suppress
@@ -19,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Callable, Generator
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -38,12 +37,17 @@ class CpuTimes:
         self._counted_seconds = 0.0
         self._orphaned_seconds = 0.0
         self._seconds_by_file: Counter[str] = Counter()
-        sys.addaudithook(self._count_orphans)
+        os.kill, os.killpg = map(self._counting_orphans, (os.kill, os.killpg))
 
-    def _count_orphans(self, event: str, arguments: tuple[int, ...]) -> None:
+    def _counting_orphans(self, send: Callable[[int, int], None]) -> Callable[[int, int], None]:
         """Count the children of a process that is about to be killed, such as a supervisor."""
-        if event in {"os.kill", "os.killpg"} and arguments[1] == signal.SIGKILL:
-            self._orphaned_seconds += _seconds_below(str(arguments[0]))
+
+        def count_and_send(process_id: int, number: int) -> None:
+            if number == signal.SIGKILL:
+                self._orphaned_seconds += _seconds_below(str(process_id))
+            send(process_id, number)
+
+        return count_and_send
 
     def pytest_collection_finish(self) -> None:
         self._counted_seconds = _used_seconds()
