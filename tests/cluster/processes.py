@@ -13,6 +13,7 @@ import json
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import uuid
@@ -21,6 +22,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
+from anchor.client.sync_io import close_abandoned_socket
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.raft import Configuration, Member
 from tests.cluster import forking
@@ -28,7 +30,6 @@ from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Container, Iterator, Mapping, Sequence
 
 
@@ -75,6 +76,17 @@ def is_running(process_id: int) -> bool:
 def wait_until_gone(process_ids: Sequence[int]) -> None:
     """Wait until the processes have exited (Linux)."""
     eventually(f"{process_ids} have exited", lambda: not any(map(is_running, process_ids)))
+
+
+class HttpsConnection(http.client.HTTPSConnection):
+    """Leaks no socket if a stopping server resets the connection before the handshake."""
+
+    def connect(self) -> None:
+        try:
+            super().connect()
+        except OSError as error:
+            close_abandoned_socket(error, ssl.SSLSocket)
+            raise
 
 
 class ServerProcess(ABC):
@@ -189,7 +201,7 @@ class ServerProcess(ABC):
         address = self.host, self.http_port
         if self.tls_context is None:
             return http.client.HTTPConnection(*address, timeout=timeout)
-        return http.client.HTTPSConnection(*address, timeout=timeout, context=self.tls_context)
+        return HttpsConnection(*address, timeout=timeout, context=self.tls_context)
 
 
 class NodeProcess(ServerProcess):

@@ -12,10 +12,10 @@ import sys
 import threading
 import time
 from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import children_of
+from tests.cluster.processes import HttpsConnection, children_of
 from tests.etcd.control_plane.api import ApiError
 from tests.kubernetes import container as launcher
 from tests.kubernetes.programs import DIE_WITH_PARENT, CommandError, run
@@ -166,7 +166,7 @@ class Pod(threading.Thread):
         connection = HTTPConnection(address, timeout=PROBE_TIMEOUT_SECONDS)
         if target["scheme"] == "HTTPS":
             context = ssl._create_unverified_context()  # noqa: S323 - so does the kubelet
-            connection = HTTPSConnection(address, timeout=PROBE_TIMEOUT_SECONDS, context=context)
+            connection = HttpsConnection(address, timeout=PROBE_TIMEOUT_SECONDS, context=context)
         with suppress(OSError, HTTPException), closing(connection):
             connection.request("GET", target["path"])
             with connection.getresponse() as response:

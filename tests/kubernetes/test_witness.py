@@ -10,13 +10,12 @@ import shutil
 import ssl
 import subprocess
 from contextlib import closing, contextmanager, suppress
-from http.client import HTTPSConnection
 from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.security import pki_directory
-from tests.cluster.processes import command
+from tests.cluster.processes import HttpsConnection, command
 from tests.kubernetes.kubelet import NODE_HOST
 from tests.kubernetes.network import NODE_ADDRESS
 from tests.kubernetes.programs import DIE_WITH_PARENT, run
@@ -66,7 +65,7 @@ def serving(pki: Path, words: list[str], ready_path: str, **variables: str) -> I
     def is_ready() -> bool:
         assert process.poll() is None, "the witness's server exited"
         context = ssl.create_default_context(cafile=pki / "ca.crt")
-        with suppress(OSError), closing(HTTPSConnection(NODE_HOST, PORT, context=context)) as http:
+        with suppress(OSError), closing(HttpsConnection(NODE_HOST, PORT, context=context)) as http:
             http.request("GET", ready_path)
             return http.getresponse().status == 200
         return False

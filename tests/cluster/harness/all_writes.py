@@ -17,6 +17,7 @@ from anchor.etcd import election_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.settings import join_address
+from tests.cluster.processes import HttpsConnection
 from tests.etcd.grpc.http2_client import Http2Client
 
 _PATHS = {method.name: path for path, method in (METHODS | AUTH_METHODS).items()}
@@ -37,7 +38,7 @@ class Caller(ExitStack):
         if self._ca:
             pems = [file.read_bytes() for file in (self._ca, *reversed(self._own))]
             channel = grpc.secure_channel(target, grpc.ssl_channel_credentials(*pems))
-            connection = http.client.HTTPSConnection(*self._address, context=self._tls_context())
+            connection = HttpsConnection(*self._address, context=self._tls_context())
         else:
             channel = grpc.insecure_channel(target)
             connection = http.client.HTTPConnection(*self._address)

@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol, Self
 
-from tests.cluster.processes import RESPONSE_SECONDS
+from tests.cluster.processes import RESPONSE_SECONDS, HttpsConnection
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -117,9 +117,7 @@ class Writers:
         address = node.host, node.http_port
         if self._tls_context is None:
             return http.client.HTTPConnection(*address, timeout=RESPONSE_SECONDS)
-        return http.client.HTTPSConnection(
-            *address, timeout=RESPONSE_SECONDS, context=self._tls_context
-        )
+        return HttpsConnection(*address, timeout=RESPONSE_SECONDS, context=self._tls_context)
 
     def _next(self, node: NodeProcess) -> NodeProcess:
         nodes = list(self._cluster.nodes)

@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
+from tests.cluster.processes import HttpsConnection
 from tests.support.waiting import READY_SECONDS
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ class Api:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(ca)
         self._token = token
-        self._connection = http.client.HTTPSConnection(
+        self._connection = HttpsConnection(
             "127.0.0.1", port, timeout=READY_SECONDS, context=context
         )
 
