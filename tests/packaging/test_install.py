@@ -121,7 +121,7 @@ def test_the_readme_command_installs_only_the_client_and_the_fixtures(pyz, tmp_p
         "conventions",
         "system",  # only fsync.py, for the cache of a configuration
     }
-    assert missing_imports(new.packages) == set()
+    assert missing_imports(new.packages) == {"pyrage"}  # the extra
 
     (tmp_path / "test_application.py").write_text(APPLICATION_TEST)
     output = new.shell("python3 -m pytest -q test_application.py", ANCHOR_BINARY=str(pyz.resolve()))

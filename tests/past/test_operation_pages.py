@@ -42,6 +42,7 @@ def test_security(page, shell, past):
     assert re.findall(r"app/[\w/]*", page.run("user show")) == ["app/", "app/invoices/"]
     scrape = {"Authorization": f"Bearer {page.run('token new monitoring')}"}
     assert b'service="mail"' in node.request("GET", "/metrics", headers=scrape)[2]
+    assert "grafana" in page.run("members && ./anchor.pyz user list")
     assert "grafana" in page.run("token list")
     page.run("user remove billing")
     assert request_as(node, token, "GET", "/kv/app/x") == 401

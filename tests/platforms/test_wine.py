@@ -46,9 +46,10 @@ def python(tmp_path_factory):
 
 
 @pytest.fixture
-def run_pytest(python):
+def run_pytest(python, tmp_path):
     """Runs this environment's pytest, which is pure Python, with anchor's plugin."""
     command = ["-m", "pytest", "-panchor.testing.plugin", "-pno:cacheprovider", "--noconftest"]
+    command.append(f"--confcutdir=Z:{tmp_path}")  # or it lists /tmp, whose entries come and go
     packages = sysconfig.get_path("purelib")
     return partial(python, *command, PYTHONPATH=packages, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
 
