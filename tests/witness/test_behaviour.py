@@ -174,7 +174,7 @@ def test_stale_node_waits_for_the_survivor(pair):
     waiting = f"waiting for node {survivor.node_id}"
     assert waiting in stale.readiness()
     assert waiting in stale.call("PUT", "/kv/refused")[1]
-    assert waiting in stale.log_path.read_text()
+    eventually("the node logs it", lambda: waiting in stale.log_path.read_text())
     pair.restore_redundancy()
     assert stale.lacks(["only-on-the-survivor"]) == []
 

@@ -161,7 +161,7 @@ def test_a_witness_that_reads_well_but_writes_badly_is_reported(tmp_path, mock_s
         mock_s3.quirks.add("read-only")
         wait_for(node, "witness", "warn", "a test write failed")
         assert run_cli(*command).returncode == 1
-        assert "a test write failed" in node.log_path.read_text()
+        eventually("the node logs it", lambda: "a test write failed" in node.log_path.read_text())
         mock_s3.quirks.clear()
         mock_s3.write_delay_seconds = 1.05
         eventually("it is slow", lambda: "move it to faster storage" in run_cli(*command).stdout)
