@@ -3,7 +3,8 @@
 Every ``/status`` response reveals the node's identity, the other members' client addresses and the
 leader. Responses under ``/kv`` also name the leader. Discovered members are tried last, unless they
 are the leader. Until the next success, endpoints that have failed come after those that have failed
-less often, so even calls that have time for only one attempt reach every node in turn.
+less often. A call's first attempt has the most time, and may be the only one that has enough, so
+the endpoints take turns at it.
 
 An advertised address may lead elsewhere from the client's machine, such as 127.0.0.1 or a name in
 another network. A discovered endpoint is therefore used only after it has identified itself as that
@@ -17,7 +18,7 @@ import os
 import re
 import threading
 from collections.abc import Iterable
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
@@ -59,6 +60,7 @@ class Endpoints:
         reset_after_fork(self)
         self._last_successful = configured[0]
         self._failures: dict[str, int] = {}  # since the last success of any endpoint
+        self._failed_starts: dict[str, int] = {}  # those that were the first attempt of a call
         self._failed_at: dict[str, float] = {}
         self._cluster_id: str | None = None
         self._leader_id: str | None = None
@@ -78,7 +80,9 @@ class Endpoints:
             return f"{scheme}://{address}"
         return address if self._resolve is None else self._resolve(address)
 
-    def next(self, tried: AbstractSet[str], last: Sequence[str] = ()) -> str | None:
+    def next(
+        self, tried: AbstractSet[str], last: Sequence[str] = (), *, starts_call: bool = False
+    ) -> str | None:
         """Return the next untried endpoint: the last successful one, the leader, then the rest.
 
         The endpoints in ``last`` come after all others, in that order.
@@ -87,7 +91,8 @@ class Endpoints:
         with self._lock:
             order = self._in_order()
             if self._failures:
-                order = sorted(order, key=lambda each: self._rank(each, is_first=not tried))
+                rank = partial(self._rank, starts_round=not tried, starts_call=starts_call)
+                order = sorted(order, key=rank)
             if last:
                 order = sorted(order, key=lambda each: last.index(each) if each in last else -1)
             return next((each for each in order if each not in tried), None)
@@ -104,13 +109,18 @@ class Endpoints:
             if started_at >= self._failed_at.get(endpoint, -math.inf):
                 self._last_successful = endpoint
                 self._failures.clear()
+                self._failed_starts.clear()
 
-    def record_failure(self, endpoint: str, started_at: float) -> None:
+    def record_failure(
+        self, endpoint: str, started_at: float, *, starts_call: bool = False
+    ) -> None:
         """Record a failed attempt. Concurrent attempts count as one."""
         with self._lock:
             if started_at >= self._failed_at.get(endpoint, -math.inf):
                 self._failed_at[endpoint] = clock()
                 self._failures[endpoint] = self._failures.get(endpoint, 0) + 1
+                if starts_call:
+                    self._failed_starts[endpoint] = self._failed_starts.get(endpoint, 0) + 1
 
     def record_leader(self, leader_id: str | None) -> None:
         """Record the leader named in a response under ``/kv``."""
@@ -157,10 +167,13 @@ class Endpoints:
                 self._leader_id = leader_id
         return True
 
-    def _rank(self, endpoint: str, *, is_first: bool) -> int:
+    def _rank(self, endpoint: str, *, starts_round: bool, starts_call: bool) -> tuple[int, int]:
         failures = self._failures.get(endpoint, 0)
-        is_verified = endpoint in self.configured or endpoint in self._ids
-        return _UNVERIFIED_WEIGHT * (failures + 1) if is_first and not is_verified else failures
+        if starts_round and endpoint not in self.configured and endpoint not in self._ids:
+            failures = _UNVERIFIED_WEIGHT * (failures + 1)
+        elif starts_call:
+            return self._failed_starts.get(endpoint, 0), failures
+        return failures, failures
 
     def _in_order(self) -> Iterable[str]:
         yield self._last_successful

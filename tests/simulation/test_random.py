@@ -83,6 +83,10 @@ def test_a_schedule_outlasts_a_claim_whose_session_expires_as_it_times_out(seed:
     check_seed(seed - FIRST_SEED)
 
 
+def test_a_client_reaches_distant_members_that_it_lists_after_silent_nodes() -> None:
+    check_seed(203503138 - FIRST_SEED)
+
+
 @pytest.mark.long
 def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
     counts: Counter[str] = Counter()

@@ -78,6 +78,7 @@ class Attempts:
         self.responded: list[str] = []  # in this round
         self.is_resolving = False  # whether this round has left a DNS lookup running
         self.has_paused = False  # in this round, because of overload
+        self.is_first = True  # until an attempt has failed
         self.budget = budget
         self._overload_delays: Delays | None = None
         self._request = request
@@ -92,6 +93,7 @@ class Attempts:
         self, failure: TryAgain | Refused | SessionLost, endpoint: str, started_at: float
     ) -> None:
         """Record a failed attempt. Raises the call's final error if it must not be retried."""
+        self.is_first = False
         if isinstance(failure, TryAgain):
             self._record_retry(failure, endpoint, started_at)
         elif isinstance(failure, Refused) and failure.effect is Effect.APPLIED:

@@ -175,13 +175,15 @@ class RetryingCaller:
         while True:
             tried = self._paused_endpoints(attempts) if self._paused else set()
             fallbacks: dict[int, tuple[str, Response]] = {}  # fallback statuses, by deficiency
-            while endpoint := self._endpoints.next(tried | attempts.excluded, last):
+            while endpoint := self._endpoints.next(
+                tried | attempts.excluded, last, starts_call=attempts.is_first
+            ):
                 tried.add(endpoint)
                 started_at = clock()
                 try:
                     response = await self._attempt(endpoint, request, attempts)
                 except (TryAgain, Refused, SessionLost) as failure:
-                    self._on_failure(endpoint, failure, started_at)
+                    self._on_failure(endpoint, failure, started_at, attempts)
                     attempts.record_failure(failure, endpoint, started_at)
                     await attempts.await_capacity(failure, self._rng, self._sleep)
                 else:
@@ -406,9 +408,11 @@ class RetryingCaller:
         if self._endpoints.is_unverified(endpoint):
             raise NotSent(f"{endpoint} is not the member that the cluster advertised")
 
-    def _on_failure(self, endpoint: str, failure: Exception, started_at: float) -> None:
+    def _on_failure(
+        self, endpoint: str, failure: Exception, started_at: float, attempts: Attempts
+    ) -> None:
         if isinstance(failure, TryAgain) and not is_overload(failure.error):
-            self._endpoints.record_failure(endpoint, started_at)
+            self._endpoints.record_failure(endpoint, started_at, starts_call=attempts.is_first)
 
     async def _on_success(
         self, endpoint: str, response: Response, request: Request, budget: TimeBudget

@@ -295,3 +295,14 @@ def test_a_client_stays_with_its_load_balancer_if_it_cannot_reach_the_members(cl
         cluster.faults = hidden
         assert cluster.call(caller, GET, 0.2) == "proxy:1"
     assert cluster.receivers("/watch") == ["proxy:1"]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("seconds", [0.5, 1, 1.5, 3])
+@pytest.mark.parametrize("request_", [GET, PUT], ids=["read", "write"])
+def test_a_distant_node_gets_the_first_attempt_in_its_turn(cluster, fault, seconds, request_):
+    caller = cluster.caller()
+    cluster.faults = {A: fault, B: "frozen"}
+    cluster.latency = lambda: 0.25
+    results = [cluster.call(caller, request_, seconds) for _ in range(5)]
+    assert results[2:] == [C] * 3
