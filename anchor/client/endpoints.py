@@ -17,6 +17,7 @@ import math
 import os
 import re
 import threading
+from collections import Counter
 from collections.abc import Iterable
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
@@ -44,6 +45,22 @@ _DEFAULT_PORTS = {"http://": 80, "https://": 443}
 _SEGMENT = re.compile(r"(?:[A-Za-z0-9._~@:+=-]|%[0-9A-Fa-f]{2})+")
 
 
+class _Failures:
+    """The failed attempts of each endpoint. Concurrent attempts count as one."""
+
+    def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()  # since the last success of any endpoint
+        self._failed_at: dict[str, float] = {}
+
+    def has_any_since(self, endpoint: str, time: float) -> bool:
+        return time < self._failed_at.get(endpoint, -math.inf)
+
+    def record(self, endpoint: str, started_at: float) -> None:
+        if not self.has_any_since(endpoint, started_at):
+            self._failed_at[endpoint] = clock()
+            self.counts[endpoint] += 1
+
+
 class Endpoints:
     """The configured and discovered endpoints, each ``[scheme://]host:port[/path]``; thread-safe.
 
@@ -59,9 +76,8 @@ class Endpoints:
         self.forked()
         reset_after_fork(self)
         self._last_successful = configured[0]
-        self._failures: dict[str, int] = {}  # since the last success of any endpoint
-        self._failed_starts: dict[str, int] = {}  # those that were the first attempt of a call
-        self._failed_at: dict[str, float] = {}
+        self._failures = _Failures()
+        self._failed_starts = _Failures()  # only the first attempt of each call
         self._cluster_id: str | None = None
         self._leader_id: str | None = None
         self._ids: dict[str, str] = {}  # endpoint to member ID, as reported by that member
@@ -85,12 +101,13 @@ class Endpoints:
     ) -> str | None:
         """Return the next untried endpoint: the last successful one, the leader, then the rest.
 
-        The endpoints in ``last`` come after all others, in that order.
+        The endpoints in ``last`` come after all others, in that order. ``starts_call`` is true for
+        the first attempt of a call.
         """
         detect_fork()
         with self._lock:
             order = self._in_order()
-            if self._failures:
+            if self._failures.counts:
                 rank = partial(self._rank, starts_round=not tried, starts_call=starts_call)
                 order = sorted(order, key=rank)
             if last:
@@ -106,21 +123,19 @@ class Endpoints:
     def record_success(self, endpoint: str, started_at: float = math.inf) -> None:
         """Make the next request try this endpoint first, unless it has failed in the meantime."""
         with self._lock:
-            if started_at >= self._failed_at.get(endpoint, -math.inf):
+            if not self._failures.has_any_since(endpoint, started_at):
                 self._last_successful = endpoint
-                self._failures.clear()
-                self._failed_starts.clear()
+                self._failures.counts.clear()
+                self._failed_starts.counts.clear()
 
     def record_failure(
         self, endpoint: str, started_at: float, *, starts_call: bool = False
     ) -> None:
-        """Record a failed attempt. Concurrent attempts count as one."""
+        """Record a failed attempt, and whether it was the first of its call."""
         with self._lock:
-            if started_at >= self._failed_at.get(endpoint, -math.inf):
-                self._failed_at[endpoint] = clock()
-                self._failures[endpoint] = self._failures.get(endpoint, 0) + 1
-                if starts_call:
-                    self._failed_starts[endpoint] = self._failed_starts.get(endpoint, 0) + 1
+            self._failures.record(endpoint, started_at)
+            if starts_call:
+                self._failed_starts.record(endpoint, started_at)
 
     def record_leader(self, leader_id: str | None) -> None:
         """Record the leader named in a response under ``/kv``."""
@@ -168,12 +183,11 @@ class Endpoints:
         return True
 
     def _rank(self, endpoint: str, *, starts_round: bool, starts_call: bool) -> tuple[int, int]:
-        failures = self._failures.get(endpoint, 0)
+        failures = self._failures.counts[endpoint]
+        turns = self._failed_starts.counts[endpoint] if starts_call else failures
         if starts_round and endpoint not in self.configured and endpoint not in self._ids:
-            failures = _UNVERIFIED_WEIGHT * (failures + 1)
-        elif starts_call:
-            return self._failed_starts.get(endpoint, 0), failures
-        return failures, failures
+            turns = _UNVERIFIED_WEIGHT * (turns + 1)
+        return turns, failures
 
     def _in_order(self) -> Iterable[str]:
         yield self._last_successful

@@ -101,7 +101,7 @@ class Offers:
     def make(self, follower: Progress, last_index: int) -> int:
         """Record and return the offer for a message that ends at ``last_index``, or 0.
 
-        It includes entries that the follower does not wait for. The follower prepares a whole round
+        It includes entries that the follower does not wait for. The follower prepares a whole batch
         during its fsync, and would have to repeat that work if only a part were committed.
         """
         index = min(last_index, self.limit_for(follower))

@@ -306,3 +306,34 @@ def test_a_distant_node_gets_the_first_attempt_in_its_turn(cluster, fault, secon
     cluster.latency = lambda: 0.25
     results = [cluster.call(caller, request_, seconds) for _ in range(5)]
     assert results[2:] == [C] * 3
+
+
+@pytest.mark.parametrize("seconds", [0.5, 1])
+def test_a_distant_member_that_was_discovered_gets_its_turn_too(cluster, seconds):
+    caller = cluster.caller((A,))
+    cluster.faults, cluster.latency = {A: "frozen"}, lambda: 0.25
+    assert [cluster.call(caller, GET, seconds) for _ in range(5)][-1] in {B, C}
+
+
+def test_a_long_outage_does_not_postpone_the_turn_of_discovered_members(cluster):
+    caller = cluster.caller((A,))
+    cluster.faults = dict.fromkeys(MEMBERS, "rejects")
+    for _ in range(10):
+        cluster.call(caller, GET, 0.2)
+    cluster.faults = {A: "unplugged"}
+    assert [cluster.call(caller, GET, 0.2) for _ in range(4)][-1] in {B, C}
+
+
+@pytest.mark.parametrize("interval", [0.05, 0.13])
+def test_concurrent_calls_take_turns_too(cluster, interval):
+    async def read():
+        try:
+            await caller.call(GET, TimeBudget.start(1.5))
+        except ClientError:
+            failed_at.append(cluster.now)
+
+    caller, failed_at = cluster.caller(), []
+    cluster.faults, cluster.latency = {A: "leaderless", B: "frozen"}, lambda: 0.25
+    while cluster.now < 15:
+        cluster.run(interval, read())
+    assert max(failed_at, default=0) < 8
