@@ -62,13 +62,6 @@ os.environ["XDG_CONFIG_HOME"] = _configuration.name
 
 
 @pytest.fixture
-def small_cache(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Size the block cache as on a small machine: each open zeroes its table of up to 16 MiB."""
-    if "cache" not in request.node.nodeid:
-        monkeypatch.setattr("anchor.storage.state.database._MAX_BYTES", 64 << 20)
-
-
-@pytest.fixture
 def long_discovery_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a client wait for the member list, which a busy machine could make it postpone.
 
