@@ -3,9 +3,6 @@
 Each is turned off in a copy of the sources, and that copy is compared with the unchanged ones in
 alternating runs. A special case stays in the product only if some workload loses 5% without it.
 Single pairs of runs vary by 15% or more. Run this as root on a quiet machine.
-
-In version 0.3.0, the rate rose by about 10% with write-layouts and with delayed-pings, by 20% with
-wide-windows, by 50% with range-cache, and by 250% with fast-gateway.
 """
 
 from __future__ import annotations
