@@ -34,6 +34,7 @@ RELEASED = (
     Released("dd3d6eec14af478a760b436dc608fcc1dcf212bc", protocol=7),  # 0.6.0
     Released("38e4eb3fb513bd4fc9db86281b53af9e4371f61d", protocol=7),  # 0.7.0
     Released("90258d8c33baf255e5d59c3952ab802f3fa35332", protocol=7),  # 0.8.0
+    Released("4ddc9c23085f588a48f921215909b163f8f04a19", protocol=7),  # 0.9.0
 )
 SINCE_PROTOCOL_5 = RELEASED[2:]
 """The releases with archives, a witness and ``anchor.testing``."""
@@ -49,6 +50,8 @@ VERSION_0_7 = RELEASED[6]
 """The first release with the skip index and with probation records."""
 VERSION_0_8 = RELEASED[7]
 """The first release with immediate elections and with the present probation records."""
+VERSION_0_9 = RELEASED[8]
+"""The first release with the applied mark, encrypted values and a follower's early commit."""
 
 
 class NoHistoryError(Exception):
