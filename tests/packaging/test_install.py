@@ -41,7 +41,7 @@ DEPENDENCIES = [Requirement(each) for each in PROJECT["dependencies"]]
 LOWER_BOUNDS = {
     each.name: min(Version(bound.version) for bound in each.specifier) for each in DEPENDENCIES
 }
-APPLICATION_REQUIREMENTS = "cryptography<46\nprotobuf<7\n"
+APPLICATION_REQUIREMENTS = "gunicorn==23\ncryptography<46\nprotobuf<7\n"
 APPLICATION_TEST = """
 import importlib.util
 
@@ -183,8 +183,7 @@ def test_both_distributions_work_with_the_oldest_dependencies(tmp_path, s3):
     assert "anchor_cluster" in new.shell("python3 -m pytest -q --fixtures tools/py.py")
     check_secure_cluster(new)
     back_up_to_s3(new.directory / "venv/bin/anchor", s3=s3, directory=tmp_path)
-    # These depend most on the versions of the HTTP libraries. They also use this environment's
-    # other packages.
+    # These depend most on the version of Gunicorn, and use this environment's other packages.
     sockets = "tests/api/net/test_sockets.py -k 'malformed or continue or truncated or pipelined'"
     new.shell(
         f"{sys.executable} -m pytest -p no:cacheprovider --basetemp={tmp_path}/inner {sockets}",

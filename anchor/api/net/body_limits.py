@@ -31,6 +31,12 @@ _TLS_RECORD_PREFIX = b"\x16\x03"  # RFC 8446 §5.1: a handshake record of any TL
 _LONG_KEY = re.compile(
     rb"(?:PUT|POST|DELETE) [^\r\n]*\r\n(?:[^\r\n]+\r\n)*?(?i:idempotency-key):[^\r\n]{8000}"
 )
+# Before Gunicorn 27, the errors of chunks are not ParseExceptions.
+_BODY_ERRORS = (
+    parser_errors.ParseException,
+    parser_errors.InvalidChunkSize,
+    parser_errors.ChunkMissingTerminator,
+)
 
 
 class ParserSource:
@@ -150,7 +156,7 @@ class LimitedBody:
             return self._inner.read(size)
         except parser_errors.NoMoreData:
             raise bad_request("the body ended early") from None
-        except parser_errors.ParseException as error:
+        except _BODY_ERRORS as error:
             raise bad_request(f"the body is malformed: {error}") from None
 
 
@@ -180,6 +186,6 @@ def parse_error_to_problem(error: Exception, buffer: bytes) -> Problem:
         return bad_idempotency_key() if _LONG_KEY.match(buffer) else too_large
     if isinstance(error, parser_errors.UnsupportedTransferCoding):
         return Problem(501, "not_implemented", detail)
-    if isinstance(error, parser_errors.ExpectationFailed):
+    if isinstance(error, getattr(parser_errors, "ExpectationFailed", ())):  # not in Gunicorn 23
         return Problem(417, "expectation_failed", detail)
     return bad_request(detail)
