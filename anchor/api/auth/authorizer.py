@@ -45,7 +45,10 @@ if TYPE_CHECKING:
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
 _get_caller, _AUTHENTICATED = current_caller.get, Requirement.AUTHENTICATED
 
-NO_TOKEN = "send a valid token: Authorization: Bearer TOKEN"  # noqa: S105 - an error message
+_NO_CREDENTIALS = (
+    "the request has no valid token and no certificate of a known user; send a token with "
+    "Authorization: Bearer TOKEN, or pass --token-file to anchor.pyz"
+)
 _UNKNOWN_CERTIFICATE_USER = (
     "the certificate names the unknown user {0}; create it with anchor.pyz user grant {0}"
 )
@@ -229,7 +232,7 @@ class Authorizer:
         token = self.access.accounts.tokens.get(caller.token_hash)
         if token is not None and token.expires:
             return f"the token {token_id(caller.token_hash)} has expired"
-        return NO_TOKEN
+        return _NO_CREDENTIALS
 
     def audit_join(self, member_id: str, address: str, action: str) -> None:
         """Audit a join. A node needs only its certificate for that, and no client's request."""

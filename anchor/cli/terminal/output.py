@@ -39,13 +39,8 @@ def describe_error(error: ClientError) -> str:
     """Return the message for a request that a node rejected or the client could not send."""
     if not isinstance(error, Refused):
         return str(error)
-    if error.details.get("revoked") or error.details.get("no_users"):
-        return f"authentication failed: {error.detail}"
     if error.code == "unauthenticated":
-        return (
-            "authentication failed: the request had no valid token and no certificate of a known "
-            "user; see --token-file and 'user grant', and 'token list' for a token's expiry"
-        )
+        return f"authentication failed: {error.detail}"
     is_too_early = error.details.get("before_cluster")  # Its code, compacted, would mislead.
     outcome = "failed" if error.effect in {Effect.UNKNOWN, Effect.APPLIED} else "rejected"
     return f"{outcome}: {error.detail if is_too_early else error}"
