@@ -31,7 +31,7 @@ _MAX_RESPONSE_BYTES = 4 << 20
 _MAX_SHOWN_KEY_BYTES = 100
 # As in anchor.conventions.text, which is too slow to import here.
 ENCRYPTED_PREFIX = b"anchor-age-v1:YWdlLWVuY3J5cHRpb24ub3JnL3Yx"
-_READY = b"/readyz"
+_READY, _WHOAMI = b"/readyz", b"/whoami"
 _NOT_FOUND = 3  # the exit code
 _PARSE_ERRORS = (
     AttributeError, KeyError, RecursionError, StopIteration, SystemError, TypeError, ValueError,
@@ -163,6 +163,8 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
     if node.request(b"GET", _READY)[0] != 200:
         raise DeclinedError
     if value:  # A ready node is up to date, so this check needs no round of consensus.
+        if node.has_token:
+            _require_readable(node, key)
         status, body = node.request(b"GET", key_target(key).encode(), b"X-Consistency: stale\r\n")
         if status not in {200, 403, 404} or body.startswith(ENCRYPTED_PREFIX):
             raise DeclinedError
@@ -183,6 +185,17 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
     if status != 200:
         raise DeclinedError("" if _had_no_effect(status, body) else idempotency_key)
     return _output(b"OK\n")
+
+
+def _require_readable(node: _Node, key: bytes) -> None:
+    """Decline unless the user may read the key, because the audit log would record a denial."""
+    try:
+        grants = _parse_json(node.request(b"GET", _WHOAMI)[1])["permissions"]["read"]
+        prefixes = tuple(each["prefix"].encode() for each in grants if "prefix" in each)
+    except _PARSE_ERRORS:
+        raise DeclinedError from None
+    if not key.startswith(prefixes):
+        raise DeclinedError
 
 
 def _had_no_effect(status: int, body: bytes) -> bool:
@@ -216,6 +229,7 @@ class _Node:
 
     def __init__(self, host: bytes, port: int, token: bytes) -> None:
         self.fields: dict[bytes, bytes] = {}  # of the last response
+        self.has_token = bool(token)
         self._deadline = time.monotonic() + TIMEOUT_SECONDS
         self._headers = b"Host: %b:%d\r\n" % (host, port)
         self._headers += b"Authorization: Bearer %b\r\n" % token if token else b""
@@ -250,7 +264,7 @@ class _Node:
         except (KeyError, OSError, ValueError):
             raise DeclinedError from None
         is_foreign = status in {200, 404} and b"x-applied-index" not in fields
-        if len(received) > size or (is_foreign and target != _READY):
+        if len(received) > size or (is_foreign and target not in {_READY, _WHOAMI}):
             raise DeclinedError
         return status, bytes(received[end + 4 :])
 

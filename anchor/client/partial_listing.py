@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
 from anchor.client.connections import Request
@@ -95,13 +95,37 @@ def readable_values(
     return values, revision
 
 
-def _may_read_part(call: Callable[[Request, None], Response], prefix: bytes) -> bool:
+class ReadGrants(NamedTuple):
+    """The single keys and the prefixes that a user may read."""
+
+    keys: frozenset[bytes]
+    prefixes: tuple[bytes, ...]
+
+    def covers(self, key: bytes) -> bool:
+        """Return whether the user may read the key."""
+        return key in self.keys or key.startswith(self.prefixes)
+
+
+def read_grants(call: Callable[[Request, None], Response]) -> ReadGrants | None:
+    """Return what the user may read, or None if the node knows no user. Raises ClientError."""
     response = call(Request("GET", "/whoami"), None)
     with parsing(response):
-        grants = json_object(response)["permissions"]["read"]
-        names = (
-            bytes_of(each.get("prefix", each.get("key")), each.get("encoding", "utf-8"))
-            for each in grants
+        permissions = json_object(response)["permissions"]
+        if permissions is None:
+            return None
+        keys, prefixes = (
+            [
+                bytes_of(grant[kind], grant.get("encoding", "utf-8"))
+                for grant in permissions["read"]
+                if kind in grant
+            ]
+            for kind in ("key", "prefix")
         )
-        # If a grant covers the whole prefix instead, the plain request succeeds.
-        return any(name.startswith(prefix) for name in names)
+        return ReadGrants(frozenset(keys), tuple(prefixes))
+
+
+def _may_read_part(call: Callable[[Request, None], Response], prefix: bytes) -> bool:
+    grants = read_grants(call)
+    names = () if grants is None else (*grants.keys, *grants.prefixes)
+    # If a grant covers the whole prefix instead, the plain request succeeds.
+    return any(name.startswith(prefix) for name in names)

@@ -43,6 +43,7 @@ from anchor.cli.remote.secrets import (
     decrypted,
     encrypted,
     plain_text_error,
+    read_permission,
 )
 from anchor.cli.remote.shell_commands import arguments_for
 from anchor.cli.terminal.errors import fail, print_error, print_note
@@ -222,9 +223,9 @@ def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
 def _holds_secret(client: Client, key: bytes) -> bool:
     """Read the key, because the Raft log would keep the value of a write whose condition fails."""
     try:
-        return is_encrypted(client.get(key) or b"")
+        return read_permission(client)(key) and is_encrypted(client.get(key) or b"")
     except Refused as error:
-        if error.status != 403:  # The user may be allowed only to write.
+        if error.status != 403:  # A node before 0.3.0 does not report the user's permissions.
             raise
         return False
 
