@@ -171,7 +171,8 @@ class FakeNode:
 
     def on_forward(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
         """Respond to reads with index 70 + request ID, and reject the batch ``refuse me``."""
-        self._record(self.forwarded, request)
+        if request.request_id:  # not the request that opens each stream
+            self._record(self.forwarded, request)
         if request.read_index:
             reply(ForwardResponse(request.request_id, term=3, read_index=70 + request.request_id))
         elif request.batches == (b"refuse me",):

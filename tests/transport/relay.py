@@ -84,6 +84,7 @@ class Relay:
         bytes_per_second: float,
         delay_seconds: float = 0.0,
         queue_bytes: int = 8 << 10,
+        address: tuple[str, int] = ("127.0.0.1", 0),
     ) -> None:
         self.target_port = target_port
         self.upstream = Direction(bytes_per_second, delay_seconds, queue_bytes)
@@ -91,7 +92,8 @@ class Relay:
         self._readers = Group()
         listener = Socket()
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _SOCKET_BYTES)  # inherited
-        listener.bind(("127.0.0.1", 0))
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(address)
         listener.listen()
         self.port = listener.getsockname()[1]
         self._server = StreamServer(listener, self._relay)
@@ -99,6 +101,8 @@ class Relay:
 
     def _relay(self, near: socket.socket, _address: object) -> None:
         with suppress(OSError), create_connection(("127.0.0.1", self.target_port)) as far:
+            if self._server.closed:
+                return  # ``stop`` ran meanwhile, so nothing would deliver or close.
             far.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _SOCKET_BYTES)
             for sock in (near, far):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -107,6 +111,10 @@ class Relay:
                 self._readers.spawn(self.downstream.forward_all, far, near),
             ]
             gevent.joinall(readers)
+
+    def close_connections(self) -> None:
+        """Close the present connections, and accept new ones."""
+        self._readers.kill()
 
     def stop(self) -> None:
         """Close the link and its connections."""

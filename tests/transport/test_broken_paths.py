@@ -1,13 +1,16 @@
 """Faults that affect only one direction, or only new connections."""
 
+from socket import AF_INET
+
 import gevent
 import pytest
 
 from anchor.transport import CallRejected, InspectRequest
+from anchor.transport.outgoing.channel import IDENTIFY
 from anchor.transport.outgoing.channel_set import TrafficClass
-from anchor.transport.rpc import client, dialing
+from anchor.transport.rpc import client
 from tests.transport.harness import append, running_network
-from tests.transport.relay import relay_to
+from tests.transport.relay import Relay, relay_to
 
 
 @pytest.fixture
@@ -17,21 +20,26 @@ def net():
 
 
 @pytest.fixture
-def proxy(net):
-    """A proxy through which b reaches a, while a leads."""
-    a, b = net.nodes["a"], net.nodes["b"]
+def leader(net):
+    """Node a, which sends heartbeats to b."""
 
     def lead():
         while True:
-            a.transport.send([append("a", "b", payloads=())])
+            net.nodes["a"].transport.send([append("a", "b", payloads=())])
             gevent.sleep(0.05)
 
-    with relay_to(a.transport.port, 1e9) as relay:
-        net.override_member(b, "a", address=f"127.0.0.1:{relay.port}")
-        await_log_connection(b, "a")
-        heartbeats = gevent.spawn(lead)
+    heartbeats = gevent.spawn(lead)
+    yield net.nodes["a"]
+    heartbeats.kill()
+
+
+@pytest.fixture
+def proxy(net, leader):
+    """A proxy through which b reaches a, while a leads."""
+    with relay_to(leader.transport.port, 1e9) as relay:
+        net.override_member(net.nodes["b"], "a", address=f"127.0.0.1:{relay.port}")
+        await_log_connection(net.nodes["b"], "a")
         yield relay
-        heartbeats.kill()
 
 
 def await_log_connection(node, member_id):
@@ -99,6 +107,65 @@ def test_a_failover_needs_no_new_connection(net, monkeypatch, failures):
     await_forwarded_read(b, "c")
 
 
-def test_source_host_is_not_dialed_instead_of_a_numeric_address():
-    addresses = dialing._candidate_addresses(("127.0.0.2", 1), "127.0.0.3")
-    assert [each[-1] for each in addresses] == [("127.0.0.2", 1)]
+def test_a_leader_that_advertises_an_unreachable_ip_address_is_reached_at_its_source(net, leader):
+    b = net.nodes["b"]
+    net.override_member(b, "a", address=f"127.0.0.2:{leader.transport.port}")
+    await_forwarded_read(b, "a")
+    b.wait_until(lambda: b.transport.connected("a"))
+
+
+def test_a_proxy_may_restart_although_another_node_has_its_port_at_the_source(net, leader):
+    b, port = net.nodes["b"], net.nodes["c"].transport.port
+    net.override_member(b, "a", address=f"127.0.0.2:{port}")
+    link = b.transport._peers["a"].link
+    for _ in range(2):
+        b.wait_until(lambda: link.channel().endpoint == (AF_INET, ("127.0.0.1", port)))
+        relay = Relay(leader.transport.port, 1e9, address=("127.0.0.2", port))
+        try:
+            await_forwarded_read(b, "a")
+            b.wait_until(lambda: b.transport.connected("a"))
+        finally:
+            relay.stop()
+
+
+@pytest.mark.parametrize("is_write", [False, True], ids=["read", "write"])
+def test_the_leader_is_not_lost_if_a_proxy_closes_a_stream_that_has_worked(
+    net, proxy, monkeypatch, is_write
+):
+    a, b = net.nodes["a"], net.nodes["b"]
+    link = await_log_connection(b, "a")
+    b.wait_until(lambda: link.connected)
+    stream = b.transport.forward("a")
+    if is_write:  # The leader does not respond to a proposal that it accepts.
+        stream.propose(1, [b"batch"])
+    else:
+        stream.read_index(1)
+    a.wait_until(lambda: a.forwarded)
+    # The response to this call follows those of the stream.
+    link.channel(TrafficClass.LOG).call(IDENTIFY, link._authenticator.identify_request(), 30)
+    failures = record_stream_failures(link, monkeypatch)
+    proxy.close_connections()
+    b.wait_until(lambda: b.broken)
+    assert not failures
+    await_forwarded_read(b, "a")
+
+
+def test_the_leader_is_lost_if_only_pings_reach_it(net, proxy, monkeypatch):
+    b = net.nodes["b"]
+    link = await_log_connection(b, "a")
+    b.wait_until(lambda: link.connected)
+    proxy.target_port = net.nodes["c"].transport.port
+    link.reconnect(TrafficClass.LOG)
+    failures = record_stream_failures(link, monkeypatch)
+    b.transport.forward("a").propose(1, [b"batch"])
+    b.wait_until(lambda: b.broken)
+    assert failures
+
+
+def record_stream_failures(link, monkeypatch):
+    """Stop the pings, so that only streams can fail. Return the list of reasons."""
+    failures = []
+    link._ping_channel = None  # This discards the result of a ping in flight.
+    monkeypatch.setattr(link, "ping", lambda *_: None)
+    monkeypatch.setattr(link, "on_failure", failures.append)
+    return failures

@@ -1,4 +1,9 @@
-"""The follower's end of the stream that forwards proposals and reads to the leader."""
+"""The follower's end of the stream that forwards proposals and reads to the leader.
+
+A stream that fails before its first response marks the leader as lost, because pings use another
+connection and may still succeed. The end of a stream that has worked proves nothing: a proxy may
+have closed an idle connection. The next stream or ping then shows whether the leader is reachable.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,6 @@ from anchor.transport.codec import Malformed
 from anchor.transport.errors import ForwardClosed
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
-from anchor.transport.outgoing.channel import MIN_SAMPLE_BYTES
 from anchor.transport.outgoing.channel_set import TrafficClass
 
 if TYPE_CHECKING:
@@ -22,7 +26,9 @@ if TYPE_CHECKING:
     from anchor.transport.outgoing.peer import Peer
 
 _LOGGER = logging.getLogger("anchor.transport")
-_HELLO_REQUEST_ID = 0  # marks the request that only identifies the sender; its response is ignored
+_HELLO_REQUEST_ID = (
+    0  # marks the first request of a stream, whose response the handler does not get
+)
 
 
 class ForwardStream:
@@ -36,6 +42,7 @@ class ForwardStream:
         self._header = peer.link.header()
         self._outbox: Outbox[bytes] = Outbox(options.max_queued_messages, options.max_queued_bytes)
         self._is_new = True
+        self._has_response = False
         self._done = False  # closed, or reported as broken: no more callbacks
         self._is_cancelled = False
         self._call: channels.Stream[bytes] | None = None
@@ -93,7 +100,7 @@ class ForwardStream:
         try:
             self._call.wait()
         except (CallFailed, Malformed) as error:
-            if self._done or self._is_cancelled:
+            if self._done or self._is_cancelled or self._has_response:
                 return
             channel.disconnect()  # Another node may have accepted the connection.
             if self._peer.link.connected:
@@ -104,6 +111,7 @@ class ForwardStream:
         header, response = codec.decode_forward_response(wire)
         if header.sender != self.leader_id:
             raise Malformed("the response is not from the leader")
+        self._has_response = True
         if not self._done and response.request_id != _HELLO_REQUEST_ID:
             self._handler.on_forward_response(self.leader_id, response)
 
@@ -119,9 +127,10 @@ class ForwardStream:
 
     def _enqueue(self, wire: bytes) -> None:
         is_closed = self._done or self._peer.link.is_closed
-        if self._is_new and len(wire) >= MIN_SAMPLE_BYTES:
+        if self._is_new:
             # Send a small request first: the leader closes streams that do not identify their
-            # sender in time. A lease read would make the leader take a lease, which slows failover.
+            # sender in time, and does not respond to proposals that it accepts. A lease read would
+            # make the leader take a lease, which slows failover.
             self._outbox.offer(
                 codec.encode_read_index(self._header, _HELLO_REQUEST_ID, lease=False)
             )

@@ -8,8 +8,8 @@ A lookup can also take longer than a ping or a vote may. Its answer is kept, and
 next lookup of that name is slow too. An outdated address does no harm, because every response
 names the member that sent it.
 
-DNS may be stale for some seconds after a node has moved, so the caller can supply a host at which
-the node was recently seen. A numeric address cannot be stale, so it gets no such alternative.
+DNS may be stale for some seconds after a node has moved, and a node may advertise an IP address
+that its peers cannot reach. So the caller can supply a host at which the node was recently seen.
 
 A missing SYN-ACK may be lost or just slow on a congested link. Attempts therefore overlap, and
 the first to succeed wins.
@@ -20,7 +20,6 @@ from __future__ import annotations
 import socket
 import time
 from contextlib import suppress
-from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any
 
 import gevent
@@ -120,7 +119,7 @@ class _Race:
 
 def _candidate_addresses(target: tuple[str, int], last_seen_host: str) -> AddressInfos:
     """Return the resolved addresses, and ``last_seen_host`` if it is not among them."""
-    if not last_seen_host or _is_numeric(target[0]):
+    if not last_seen_host:
         return _resolve(target, _SLOW_LOOKUP_SECONDS)
     host = last_seen_host.removeprefix(_IPV4_MAPPED_PREFIX)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -133,14 +132,6 @@ def _candidate_addresses(target: tuple[str, int], last_seen_host: str) -> Addres
         return addresses
     is_earlier_answer = target in _lookups
     return fallback + addresses if is_earlier_answer else addresses + fallback
-
-
-def _is_numeric(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def _resolve(target: tuple[str, int], seconds: float) -> AddressInfos:

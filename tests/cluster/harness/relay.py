@@ -19,6 +19,7 @@ class Relay(socketserver.ThreadingTCPServer):
         self.endpoint = f"127.0.0.1:{self.server_address[1]}"
         self.port = port
         self.watch_bytes = math.inf
+        self.idle_ms = None  # A connection is closed after this long without data.
         self.clients = set()
         self.has_waiter = threading.Event()  # a client was told to wait for a lock
         self.dropped = {}  # by client, how many more bytes it receives
@@ -65,10 +66,8 @@ class _Handler(socketserver.BaseRequestHandler):
         for each in (client, node):
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             poll.register(each, select.POLLIN)
-        while True:
-            source, sink = (
-                (client, node) if poll.poll()[0][0] == client.fileno() else (node, client)
-            )
+        while events := poll.poll(relay.idle_ms):
+            source, sink = (client, node) if events[0][0] == client.fileno() else (node, client)
             if not (data := source.recv(1 << 16)):
                 return
             if client in relay.dropped:
