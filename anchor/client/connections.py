@@ -148,6 +148,11 @@ class Request:
         return self.path.startswith("/sessions/") and self.method == "POST"
 
     @property
+    def is_stale_read(self) -> bool:
+        """Whether this is a read that even a node without a leader serves."""
+        return self.headers.get("X-Consistency") == "stale"
+
+    @property
     def all_headers(self) -> dict[str, str]:
         """The headers to send, except for Host and the framing."""
         headers = {"Connection": "keep-alive", **self.headers}

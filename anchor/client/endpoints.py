@@ -6,6 +6,10 @@ are the leader. Until the next success, endpoints that have failed come after th
 less often. A call's first attempt has the most time, and may be the only one that has enough, so
 the endpoints take turns at it.
 
+A node without a leader fails other calls, but still serves stale reads. These therefore stay with
+the last successful endpoint until it fails one of them. Their successes there do not affect the
+order for other calls.
+
 An advertised address may lead elsewhere from the client's machine, such as 127.0.0.1 or a name in
 another network. A discovered endpoint is therefore used only after it has identified itself as that
 member of that cluster.
@@ -76,6 +80,7 @@ class Endpoints:
         self.forked()
         reset_after_fork(self)
         self._last_successful = configured[0]
+        self._serves_stale_reads = True  # The last successful endpoint has failed none since.
         self._failures = _Failures()
         self._failed_starts = _Failures()  # only the first attempt of each call
         self._cluster_id: str | None = None
@@ -97,7 +102,12 @@ class Endpoints:
         return address if self._resolve is None else self._resolve(address)
 
     def next(
-        self, tried: AbstractSet[str], last: Sequence[str] = (), *, starts_call: bool = False
+        self,
+        tried: AbstractSet[str],
+        last: Sequence[str] = (),
+        *,
+        starts_call: bool = False,
+        is_stale_read: bool = False,
     ) -> str | None:
         """Return the next untried endpoint: the last successful one, the leader, then the rest.
 
@@ -110,6 +120,8 @@ class Endpoints:
             if self._failures.counts:
                 rank = partial(self._rank, starts_round=not tried, starts_call=starts_call)
                 order = sorted(order, key=rank)
+            if is_stale_read and self._serves_stale_reads:
+                order = [self._last_successful, *order]
             if last:
                 order = sorted(order, key=lambda each: last.index(each) if each in last else -1)
             return next((each for each in order if each not in tried), None)
@@ -120,11 +132,15 @@ class Endpoints:
         with self._lock:
             return [*self.configured, *self._discovered()]
 
-    def record_success(self, endpoint: str, started_at: float = math.inf) -> None:
+    def record_success(
+        self, endpoint: str, started_at: float = math.inf, *, is_stale_read: bool = False
+    ) -> None:
         """Make the next request try this endpoint first, unless it has failed in the meantime."""
         with self._lock:
+            if is_stale_read and self._serves_stale_reads:
+                return
             if not self._failures.has_any_since(endpoint, started_at):
-                self._last_successful = endpoint
+                self._last_successful, self._serves_stale_reads = endpoint, True
                 self._failures.counts.clear()
                 self._failed_starts.counts.clear()
 
@@ -136,6 +152,12 @@ class Endpoints:
             self._failures.record(endpoint, started_at)
             if starts_call:
                 self._failed_starts.record(endpoint, started_at)
+
+    def record_stale_read_failure(self, endpoint: str) -> None:
+        """Let stale reads use the order of other calls, if they have preferred this endpoint."""
+        with self._lock:
+            if endpoint == self._last_successful:
+                self._serves_stale_reads = False
 
     def record_leader(self, leader_id: str | None) -> None:
         """Record the leader named in a response under ``/kv``."""

@@ -171,19 +171,22 @@ class RetryingCaller:
         if request.retry_safety is not RetrySafety.SAFE and not budget.allows_write:
             raise Unreachable("too little time is left to start the write")
         attempts = Attempts(request, budget)
-        backoff = self.backoff(budget)
+        backoff, is_stale = self.backoff(budget), request.is_stale_read
         while True:
             tried = self._paused_endpoints(attempts) if self._paused else set()
             fallbacks: dict[int, tuple[str, Response]] = {}  # fallback statuses, by deficiency
             while endpoint := self._endpoints.next(
-                tried | attempts.excluded, last, starts_call=attempts.is_first
+                tried | attempts.excluded,
+                last,
+                starts_call=attempts.is_first,
+                is_stale_read=is_stale,
             ):
                 tried.add(endpoint)
                 started_at = clock()
                 try:
                     response = await self._attempt(endpoint, request, attempts)
                 except (TryAgain, Refused, SessionLost) as failure:
-                    self._on_failure(endpoint, failure, started_at, attempts)
+                    self._on_failure(endpoint, request, failure, started_at, attempts)
                     attempts.record_failure(failure, endpoint, started_at)
                     await attempts.await_capacity(failure, self._rng, self._sleep)
                 else:
@@ -191,7 +194,7 @@ class RetryingCaller:
                     if is_status and (deficiency := _deficiency(json_object(response))):
                         fallbacks.setdefault(deficiency, (endpoint, response))
                         continue
-                    self._endpoints.record_success(endpoint, started_at)
+                    self._endpoints.record_success(endpoint, started_at, is_stale_read=is_stale)
                     await self._on_success(endpoint, response, request, budget)
                     return response
             if fallbacks:
@@ -409,9 +412,18 @@ class RetryingCaller:
             raise NotSent(f"{endpoint} is not the member that the cluster advertised")
 
     def _on_failure(
-        self, endpoint: str, failure: Exception, started_at: float, attempts: Attempts
+        self,
+        endpoint: str,
+        request: Request,
+        failure: Exception,
+        started_at: float,
+        attempts: Attempts,
     ) -> None:
-        if isinstance(failure, TryAgain) and not is_overload(failure.error):
+        if not isinstance(failure, TryAgain):
+            return
+        if request.is_stale_read:
+            self._endpoints.record_stale_read_failure(endpoint)
+        if not is_overload(failure.error):
             self._endpoints.record_failure(endpoint, started_at, starts_call=attempts.is_first)
 
     async def _on_success(

@@ -19,7 +19,7 @@ from tests.client.core.virtual_time import Scheduler
 
 A, B, C = MEMBERS = "a:1", "b:1", "c:1"
 GET = Request("GET", "/kv/key")
-STALE_GET = Request("GET", "/kv/stale")
+STALE_GET = Request("GET", "/kv/stale", None, {"X-Consistency": "stale"})
 PUT = Request("PUT", "/kv/key", b"", {"Idempotency-Key": "1"})
 SILENT = "unplugged", "frozen"
 WITHOUT_QUORUM = "leaderless", "cannot forward"
@@ -186,6 +186,40 @@ def test_stale_reads_do_not_draw_writes_back_to_a_node_without_a_leader(cluster)
     for _ in range(5):
         assert cluster.call(caller, PUT) == C
     assert cluster.receivers(PUT.path).count(A) == 1
+
+
+@pytest.mark.parametrize("fault", SILENT)
+@pytest.mark.parametrize("survivor", MEMBERS)
+@pytest.mark.parametrize("other", [GET, PUT, Request("GET", "/watch", is_streaming=True)])
+def test_stale_reads_stay_with_the_survivor_while_other_calls_fail(cluster, fault, survivor, other):
+    async def fail():
+        while True:
+            with contextlib.suppress(ClientError):
+                await caller.call(other, TimeBudget.start(10))
+
+    caller = cluster.caller()
+    cluster.faults = {**dict.fromkeys(MEMBERS, fault), survivor: "leaderless"}
+    cluster.run(0, fail())
+    assert cluster.call(caller, STALE_GET) == survivor
+    for _ in range(60):
+        cluster.run(1)
+        began = cluster.now
+        assert cluster.call(caller, STALE_GET) == survivor
+        assert cluster.now < began + 0.1
+
+
+@pytest.mark.parametrize("fault", [*SILENT, "rejects"])
+def test_stale_reads_leave_a_node_that_fails_them(cluster, fault):
+    caller = cluster.caller()
+    cluster.faults = {A: fault}
+    assert [cluster.call(caller, STALE_GET, 0.2) for _ in range(3)][1:] == [C, C]
+    assert cluster.call(caller, PUT, 0.01) == C
+
+
+def test_stale_reads_follow_other_calls_away_from_a_node_without_a_leader(cluster):
+    caller = cluster.caller()
+    cluster.faults = {A: "leaderless"}
+    assert [cluster.call(caller, each) for each in (STALE_GET, PUT, STALE_GET)] == [A, C, C]
 
 
 def test_a_write_that_cannot_be_deduplicated_is_sent_once_and_the_next_goes_elsewhere(cluster):
