@@ -15,7 +15,8 @@ began. Once a quorum has responded, no newer leader existed when the round began
 
 A follower's request for a read index is such a proof too, if it carries the leader's term: the
 follower was in that term after its reads began, and the leader still is. If these two are a quorum,
-as with three voters, the reads need no round (``Raft.is_confirmed_by``).
+as with three voters, the reads need no round (``Raft.is_confirmed_by``). Their index then
+covers all open offers, so a follower with a slow disk omits its term and gets a round.
 
 Waiving the lease
 =================

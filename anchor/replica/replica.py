@@ -299,6 +299,12 @@ class Replica:
         too_long = self._syncing_ticks > self.raft.options.election_timeout_ticks
         return (self._syncing > 0 and too_long) or self.back_pressure.is_stuck
 
+    @property
+    def expected_sync_ms(self) -> float:
+        """How long the running sync takes, to the nearest tick, or 0 if none is running."""
+        ticks = max(self._syncing_ticks, self._last_sync_ticks) if self._syncing else 0
+        return ticks * self._tick_ms
+
     def write(
         self, command: bytes, key: bytes | None, waiter: Pending, author: bytes = b""
     ) -> None:
@@ -356,7 +362,7 @@ class Replica:
     ) -> None:
         """Get a read index for another node. ``callback`` receives it, or None on failure.
 
-        ``term`` is that node's term when it sent the request, or 0 if it is unknown.
+        ``term`` is that node's term when it sent the request, or 0 to ask for a ReadIndex round.
         """
 
         def respond(index: int | None) -> None:

@@ -101,8 +101,7 @@ class Forwarding:
 
     def forward_read(self, leader_id: str, read_number: int, *, lease: bool) -> None:
         """Ask the leader for a read index."""
-        raft = self._replica.raft
-        term = raft.term if raft.cluster_supports(READ_TERM_PROTOCOL) else 0
+        term = 0 if self._needs_round(leader_id) else self._replica.raft.term
         try:
             stream = self._open(leader_id)
             self._number += 1
@@ -111,6 +110,23 @@ class Forwarding:
             self._replica.read_aborted(read_number)
         else:
             self._read_requests[self._number] = read_number
+
+    def _needs_round(self, leader_id: str) -> bool:
+        """Return whether to omit the term from a request, so that the leader runs a round.
+
+        With the term, the leader responds at once with its highest offer, and the reads wait until
+        a follower has stored that entry. A round costs one more round trip, but can show that no
+        follower has taken the offer (:mod:`anchor.raft.early_commit`). So it is the faster way
+        while this disk is busy for longer than a round trip.
+
+        The choice cannot affect linearizability. The round begins after the reads did, and a quorum
+        confirms it, exactly as for the leader's own reads. Its index is below an offer only if each
+        recipient has reported in that round that it cannot have committed the entry. No client can
+        then have seen the entry before the reads began.
+        """
+        if not self._replica.raft.cluster_supports(READ_TERM_PROTOCOL):
+            return True
+        return self._replica.expected_sync_ms > 1000 * self._transport.min_rtt_seconds(leader_id)
 
     def _renew(self, leader_id: str, batch: bytes, access_version: int) -> int | None:
         if leader_id == self._replica.raft.id:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from statistics import quantiles
 from typing import TYPE_CHECKING
 
 import pytest
@@ -11,6 +12,7 @@ from anchor.raft import FreeSpace
 from tests.linearizability import Outcome
 from tests.simulation.faults.lost_disk import replace_disk
 from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
+from tests.simulation.world.node import LATENCY_KNOWN_MS
 from tests.support.scale import scaled
 
 if TYPE_CHECKING:
@@ -21,6 +23,7 @@ pytestmark = pytest.mark.parametrize("seed", range(scaled(3)))
 
 ONE_WAY_MS = 30.0
 ROUND_TRIP_MS = 2 * ONE_WAY_MS
+SLOW_MS = 130.0
 HUNG_MS = 10_000.0  # a sync takes at least half of this
 
 
@@ -106,6 +109,43 @@ def test_lease_read_sees_an_early_commit(seed: int) -> None:
         commit_on_n2_only(scenario, leader)
         scenario.take_lease(leader)
         assert read(scenario, "n1", lease=True).value == "new"
+
+
+def read_ms_during_writes(scenario: Scenario, writer_id: str) -> float:
+    """Return the third quartile of the read latency on n3, while a client keeps writing."""
+    writer, latencies = scenario.add_client(), []
+    writer.is_pinned = True
+    writer.put(writer_id, "first")
+    for number in range(40):
+        if writer.response():
+            writer.put(writer_id, f"value {number}")
+        scenario.run_for(11.0)
+        response = read(scenario, "n3")
+        latencies.append(response.ended - response.began)
+    return quantiles(latencies)[2]
+
+
+@pytest.mark.parametrize("writer_id", ["n2", "n3"])
+def test_a_read_does_not_wait_for_the_slow_disks_of_the_followers(
+    seed: int, writer_id: str
+) -> None:
+    with scripted(seed) as scenario:
+        start(scenario)
+        for node_id in ("n2", "n3"):
+            scenario.node(node_id).sync_ms.override(SLOW_MS)
+        scenario.add_client().put_all(scenario, "n1", "slow")
+        scenario.run_for(2 * SLOW_MS)
+        assert read_ms_during_writes(scenario, writer_id) < SLOW_MS / 4
+
+
+@pytest.mark.parametrize("writer_id", ["n2", "n3"])
+def test_a_read_on_a_distant_follower_takes_one_round_trip(seed: int, writer_id: str) -> None:
+    with scripted(seed, distance_ms=ONE_WAY_MS) as scenario:
+        start(scenario)
+        scenario.run_for(LATENCY_KNOWN_MS)
+        for node_id in ("n2", "n3"):
+            scenario.node(node_id).sync_ms.override(ROUND_TRIP_MS / 2)
+        assert read_ms_during_writes(scenario, writer_id) < 1.75 * ROUND_TRIP_MS
 
 
 @pytest.mark.parametrize("fault", ["hung", "full"])
