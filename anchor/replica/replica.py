@@ -301,7 +301,7 @@ class Replica:
 
     @property
     def expected_sync_ms(self) -> float:
-        """How long the running sync takes, to the nearest tick, or 0 if none is running."""
+        """How long the running sync takes, counted in whole ticks, or 0 if none is running."""
         ticks = max(self._syncing_ticks, self._last_sync_ticks) if self._syncing else 0
         return ticks * self._tick_ms
 

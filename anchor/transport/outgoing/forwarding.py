@@ -26,9 +26,7 @@ if TYPE_CHECKING:
     from anchor.transport.outgoing.peer import Peer
 
 _LOGGER = logging.getLogger("anchor.transport")
-_HELLO_REQUEST_ID = (
-    0  # marks the first request of a stream, whose response the handler does not get
-)
+_HELLO_REQUEST_ID = 0  # marks the first request of a stream; the handler gets no response to it
 
 
 class ForwardStream:
