@@ -32,9 +32,9 @@ tests:
           - exp_labels: {severity: critical, job: anchor}
             exp_annotations:
               summary: anchor has no leader, so writes fail.
-              description: >-
+              description: &no_leader >-
                 A majority of the voters is down or partitioned. GET /events on any node shows what
-                happened.
+                happened. If AnchorUnreachable fires too, only the scrapes may have failed.
   - name: a filling disk is predicted, but not from the first minutes
     interval: 1m
     input_series:
@@ -84,7 +84,7 @@ tests:
             exp_annotations:
               summary: The p99 fsync latency of a is 500ms.
               description: Every write waits for an fsync on a majority of nodes.
-  - name: failed scrapes of all nodes are critical, but do not show that the leader is missing
+  - name: all nodes go down, so none reports the missing leader
     interval: 15s
     input_series:
       - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x3 stale"}
@@ -92,6 +92,20 @@ tests:
       - {series: 'up{job="anchor", instance="b"}', values: "0x24"}
     alert_rule_test:
       - {eval_time: 45s, alertname: AnchorUnreachable}
+      - {eval_time: 45s, alertname: AnchorNoLeader}
+      - eval_time: 2m
+        alertname: AnchorNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, job: anchor}
+            exp_annotations:
+              summary: anchor has no leader, so writes fail.
+              description: *no_leader
+  - name: scrapes that have never worked are critical, but do not show that the leader is missing
+    interval: 15s
+    input_series:
+      - {series: 'up{job="anchor", instance="a"}', values: "0x24"}
+      - {series: 'up{job="anchor", instance="b"}', values: "0x24"}
+    alert_rule_test:
       - {eval_time: 2m, alertname: AnchorNoLeader}
       - eval_time: 2m
         alertname: AnchorUnreachable

@@ -23,7 +23,12 @@ groups:
   - name: anchor
     rules:
       - alert: AnchorNoLeader
-        expr: max by (job) (anchor_server_has_leader) == 0
+        expr: |
+          max by (job) (
+            anchor_server_has_leader
+            or up{job="anchor"} == 0  # a node that is down, unless no scrape has worked yet
+            and on (job) last_over_time(anchor_server_has_leader[1d])
+          ) == 0
         for: 15s
         labels:
           severity: critical
@@ -31,7 +36,7 @@ groups:
           summary: "{{ $labels.job }} has no leader, so writes fail."
           description: >-
             A majority of the voters is down or partitioned. GET /events on any node shows what
-            happened.
+            happened. If AnchorUnreachable fires too, only the scrapes may have failed.
 
       - alert: AnchorUnreachable
         expr: max by (job) (up{job="anchor"}) == 0
