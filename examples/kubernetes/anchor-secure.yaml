@@ -11,7 +11,7 @@ metadata:
     app.kubernetes.io/name: anchor
     app.kubernetes.io/instance: anchor
 data:
-  pod-template: "a836235d4195b3d1"  # tells the chart's job whether pods will restart
+  template-hash: "a836235d4195b3d1"  # tells the chart's job whether pods will restart
   peers: anchor-peers:7001
   bootstrap-expect: "3"
   replace-lost: "true"

@@ -21,6 +21,7 @@ from anchor.cli.parse.actions import RunNode, RunSubcommand
 from anchor.cli.usage import manual
 from tests.kubernetes import plain
 from tests.kubernetes.cluster import CommandError, Kubernetes
+from tests.kubernetes.programs import helm, run
 from tests.kubernetes.rendering import CHART, ROOT, Release, releases
 from tests.kubernetes.rendering import render_errors as refused
 from tests.kubernetes.validation import pod_of, reference_errors, title
@@ -449,10 +450,32 @@ def test_the_job_learns_whether_the_pods_restart(rendered: dict[str, Release]) -
     def template_hash(case: str) -> Any:
         stored = one(rendered[case].manifests, "ConfigMap", "anchor-members")["data"]
         (container,) = members_job(rendered[case])["spec"]["template"]["spec"]["containers"]
-        assert container["args"][-1] == stored["pod-template"]
-        return stored["pod-template"]
+        assert container["args"][-1] == stored["template-hash"]
+        return stored["template-hash"]
 
     assert template_hash("5 members") == template_hash("backups") != template_hash("settings")
+
+
+def templated_jobs(*flags: str) -> list[Any]:
+    """Return the jobs that ``helm template`` prints with these flags."""
+    manifests = yaml.safe_load_all(run(helm(), "template", "anchor", CHART, *flags))
+    return [each for each in manifests if each["kind"] == "Job"]
+
+
+@pytest.mark.parametrize(
+    ("version", "order"), [("1.36.2", "highest-first"), ("v1.37.0-eks-1", "broken-first")]
+)
+def test_the_job_learns_in_which_order_the_pods_restart(version: str, order: str) -> None:
+    (job,) = templated_jobs(f"--kube-version={version}")
+    assert job["spec"]["template"]["spec"]["containers"][0]["args"][-2] == order
+
+
+def test_argo_cd_gets_distinct_jobs_and_ignores_that_of_a_rollback() -> None:
+    """It passes the cluster's kinds to ``helm template``."""
+    upgrade, rollback = (job["metadata"] for job in templated_jobs("--api-versions=batch/v1/Job"))
+    assert upgrade["name"] != rollback["name"]
+    assert rollback["annotations"]["helm.sh/hook"] == "pre-rollback,post-rollback"
+    assert "argocd.argoproj.io/hook" not in rollback["annotations"]
 
 
 def test_jobs_that_differ_have_different_names(rendered: dict[str, Release]) -> None:

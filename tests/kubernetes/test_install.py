@@ -61,6 +61,14 @@ def test_the_chart_does_not_overwrite_a_foreign_secret(kubernetes: Kubernetes) -
     assert kubernetes.get("secret/anchor-secure")["data"] == {"ca.crt": ""}
 
 
+def test_an_install_needs_no_access_to_jobs(kubernetes: Kubernetes) -> None:
+    resources = "configmaps,networkpolicies,poddisruptionbudgets,secrets,services,statefulsets"
+    kubernetes.kubectl("create", "role", "installer", "--verb=*", f"--resource={resources}")
+    kubernetes.kubectl("create", "rolebinding", "installer", "--role=installer", "--user=installer")
+    kubernetes.install("--kube-as-user=installer", replicas=1, wait=False)
+    kubernetes.wait_until_ready()
+
+
 def test_the_admin_token_survives_an_upgrade(kubernetes: Kubernetes) -> None:
     kubernetes.install("--no-hooks", wait=False, secure=True, certificates={"tlsSecret": "own"})
     before = kubernetes.get("secret/anchor-admin")["data"]

@@ -26,13 +26,13 @@ class Cluster:
     changes: dict[int, dict[str, Any]] = field(default_factory=dict)  # of these fields, by second
     now: int = 0
 
-    def upgrade(self, count: int, *, restarts: bool = True) -> None:
+    def upgrade(self, count: int, order: str | None = "highest-first") -> None:
         """Run the job. An import would leave bytecode in the chart."""
         job = ModuleType("members")
         exec((CHART / "files/members.py").read_text(), vars(job))  # noqa: S102
         vars(job).update(send=self.send, time=self)
         current = sum(map(str.isdigit, self.voters + self.omitted))
-        job.converge(job.Release("a", "peers", count, current, restarts=restarts))
+        job.converge(job.Release("a", "peers", count, current, order))
 
     def monotonic(self) -> int:
         return self.now
@@ -109,20 +109,32 @@ def test_other_restarts_are_allowed(cluster: Cluster, count: int) -> None:
     assert cluster.now < 60
 
 
+@pytest.mark.parametrize("down", ["0", "1"])
+def test_a_restart_is_allowed_if_kubernetes_replaces_broken_pods_first(down: str) -> None:
+    cluster = Cluster(down=down)
+    cluster.upgrade(3, "broken-first")
+    assert cluster.now == 0
+
+
+def test_kubernetes_does_not_wait_for_an_external_voter() -> None:
+    with pytest.raises(SystemExit, match="Without a-x, a restart would lose the quorum"):
+        Cluster("01x", down="x").upgrade(2, "broken-first")
+
+
 def test_a_change_without_a_restart_needs_no_spare_voter() -> None:
     cluster = Cluster("01234", down="0")
-    cluster.upgrade(3, restarts=False)
+    cluster.upgrade(3, order=None)
     assert cluster.voters == "012"
 
 
 def test_a_scale_down_continues_without_an_omitted_pod() -> None:
     cluster = Cluster("0234", omitted="1")
-    cluster.upgrade(3, restarts=False)
+    cluster.upgrade(3, order=None)
     assert cluster.voters == "02"
 
 
 def test_a_scale_down_to_only_omitted_pods_removes_no_voter() -> None:
     cluster = Cluster("12", omitted="0")
     with pytest.raises(SystemExit, match="Cannot remove a-1, a-2"):
-        cluster.upgrade(1, restarts=False)
+        cluster.upgrade(1, order=None)
     assert cluster.voters == "12"

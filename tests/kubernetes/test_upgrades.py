@@ -10,7 +10,7 @@ from tests.kubernetes.cluster import CommandError
 from tests.kubernetes.images import released_chart
 from tests.kubernetes.rendering import CHART
 from tests.kubernetes.steps import expect_members, paste, run_jobs, runbook, sync, uids
-from tests.released.versions import VERSION_0_8
+from tests.released.versions import VERSION_0_8, VERSION_0_9
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -20,6 +20,49 @@ pytestmark = pytest.mark.long
 
 MEMBERS = ("pods", "--selector=app.kubernetes.io/component=member")
 MISTYPED = {"quota-bytes": "many"}
+FAILS_ON_POD_1 = {
+    "name": "prepare",
+    "image": "anchor:latest",
+    "command": ["python3", "-c", "import os, sys; sys.exit(os.environ['POD'] == 'anchor-1')"],
+    "env": [{"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
+}
+
+
+def upgrade_until_stuck_on_pod_1(kubernetes: Kubernetes) -> None:
+    kubernetes.upgrade(pod={"initContainers": [FAILS_ON_POD_1]}, wait=False)
+    eventually("pod 1 fails", lambda: "prepare exited with 1" in kubernetes.logs("anchor-1"))
+    assert "prepare exited with 0" in kubernetes.logs("anchor-2")
+
+
+def test_a_stuck_upgrade_refuses_another_restart_but_not_a_rollback(kubernetes: Kubernetes) -> None:
+    kubernetes.install()
+    kubernetes.anchor("put", "key", "kept")
+    upgrade_until_stuck_on_pod_1(kubernetes)
+    before = uids(kubernetes, *MEMBERS)
+    with pytest.raises(CommandError, match="pre-upgrade"):
+        kubernetes.upgrade(settings=MISTYPED, wait=False)
+    assert "Without anchor-1, a restart would lose" in kubernetes.logs("anchor-members-*")
+    assert uids(kubernetes, *MEMBERS) == before
+
+    kubernetes.helm("rollback", "anchor", "1", "--wait")
+    expect_members(kubernetes, 3)
+    assert not uids(kubernetes, "jobs"), "the rollback's job replaces that of the upgrade"
+    kubernetes.upgrade(replicas=2)
+    expect_members(kubernetes, 2)
+    assert kubernetes.anchor("get", "key").strip() == "kept"
+
+
+@pytest.mark.parametrize("commit", [VERSION_0_8.commit, VERSION_0_9.commit], ids=["0.8.0", "0.9.0"])
+def test_a_stuck_upgrade_is_rolled_back_to_an_older_chart(
+    kubernetes: Kubernetes, commit: str
+) -> None:
+    """The rollback runs that chart's job."""
+    kubernetes.install(chart=released_chart(commit))
+    upgrade_until_stuck_on_pod_1(kubernetes)
+    kubernetes.helm("rollback", "anchor", "--wait")
+    expect_members(kubernetes, 3)
+    kubernetes.upgrade(replicas=2, wait=False)
+    expect_members(kubernetes, 2)
 
 
 def test_while_pod_0_is_down_only_its_repair_restarts_pods(kubernetes: Kubernetes) -> None:

@@ -1,13 +1,14 @@
 """Makes pods 0 to COUNT-1 the members. Members outside the StatefulSet are left alone.
 
-A job runs ``members.py NAME DOMAIN COUNT TEMPLATE`` before and after each upgrade and rollback.
-``TEMPLATE`` is a hash of the pod template. ``CURRENT_COUNT`` and ``CURRENT_TEMPLATE`` describe what
-is deployed. Both are unset before the first install, and charts up to 0.8.0 stored no hash.
+A job runs ``members.py NAME DOMAIN COUNT`` before and after each upgrade and rollback. An upgrade
+adds ``ORDER TEMPLATE``: whether Kubernetes replaces pods ``highest-first`` or ``broken-first``, and
+a hash of the pod template. ``CURRENT_COUNT`` and ``CURRENT_TEMPLATE`` describe what is deployed.
+Both are unset before the first install, and the latter also under charts up to 0.9.0.
 
 * The first run removes members while their pods can still vote. A cluster that does not work
   blocks no change that leaves a pod for each voter, because that may be its repair.
-* It refuses a new template if the rolling restart would take the quorum from a cluster that has a
-  leader. With parallel pod management, Kubernetes does not check that the other pods are ready.
+* It refuses an upgrade whose rolling restart would take the quorum from a cluster that has a
+  leader. It allows the restart of a rollback, which is the usual repair of a stuck upgrade.
 * Pods join when they start (``--rejoin``), because ``--wait`` starts the second run only once all
   are ready, and Argo CD omits it. The job adds removed pods that kept running, and those of 0.7.0.
 * A pod that joined just before its deletion could take the quorum with it. Both runs therefore
@@ -68,9 +69,9 @@ class Release:
     """The pods of a StatefulSet, whose names are their member IDs."""
 
     def __init__(
-        self, name: str, domain: str, count: int, current_count: int, *, restarts: bool
+        self, name: str, domain: str, count: int, current_count: int, restart_order: str | None
     ) -> None:
-        self._restarts = restarts
+        self._restart_order = restart_order  # None if there is no restart to check
         self._domain = domain
         self._pods = [f"{name}-{ordinal}" for ordinal in range(MAX_COUNT)]
         self._wanted = set(self._pods[:count])
@@ -98,7 +99,7 @@ class Release:
             self.stranded = voters & self._undeployed
             if not view["leader_id"]:
                 raise NoLeaderError("no pod reports a leader")
-            if self._restarts:
+            if self._restart_order:
                 self.awaited = self._needed_for_restart(view, active, contact)
             if not view["committed"] or view["voters_outgoing"]:
                 raise UnfinishedError("a membership change is in progress")
@@ -133,11 +134,14 @@ class Release:
 
         Kubernetes replaces the pods from the highest down, and waits for each. The worst moment is
         thus the restart of the highest ready pod, when all above it have become ready voters.
+        Since 1.37, it first replaces all broken pods and waits for them (kubernetes#137666).
         """
         ready = set(filter(self._is_ready, self._wanted & statuses.keys()))
         if not ready:
             return set()
-        replaced = {pod for pod in self._wanted if pod > max(ready)}
+        replaced = self._wanted - ready
+        if self._restart_order == "highest-first":
+            replaced = {pod for pod in replaced if pod > max(ready)}
         external = set(view["voters"]) - self._own_members(view)
         connected = {peer["id"] for peer in statuses[contact]["peers"] if peer["connected"]}
         down = (self._wanted - ready - replaced) | (external - connected)
@@ -265,13 +269,13 @@ def converge(release: Release) -> None:
         time.sleep(1)
 
 
-def main(name: str, domain: str, count: str, template: str) -> None:
+def main(name: str, domain: str, count: str, order: str | None = None, template: str = "") -> None:
     """Do nothing before the first install, when Argo CD runs the job too."""
     # Process 1 ignores SIGTERM by default, and would work against the job that replaces it.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     if current_count := os.environ.get("CURRENT_COUNT"):
         restarts = template != os.environ.get("CURRENT_TEMPLATE")
-        converge(Release(name, domain, int(count), int(current_count), restarts=restarts))
+        converge(Release(name, domain, int(count), int(current_count), order if restarts else None))
 
 
 if __name__ == "__main__":

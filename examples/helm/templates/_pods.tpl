@@ -104,16 +104,18 @@ other pods that it selects, so the job then omits the shared labels, unless the 
 {{- toJson $members.spec.template | sha256sum | trunc 16 }}
 {{- end }}
 
-{{/*
-A hook's manifest. Takes a dict with the `job` as YAML and the chart's `context`. Helm replaces a job
-of the same name, but `kubectl apply` cannot change one. So under `helm template`, where a lookup
-returns not even an empty list, the job is named after its content, and expires.
-*/}}
-{{- define "anchor.hookJob" -}}
-{{- $job := fromYaml .job }}
-{{- if not (lookup "batch/v1" "Job" .context.Release.Namespace "") }}
-{{- $_ := set $job.metadata "name" (printf "%s-%s" $job.metadata.name (sha256sum .job | trunc 8)) }}
-{{- $_ := set $job.spec "ttlSecondsAfterFinished" 86400 }}
+{{/* Empty under a plain `helm template`, which knows API versions but no kinds. Needs no permission. */}}
+{{- define "anchor.hasCluster" -}}
+{{- if .Capabilities.APIVersions.Has "batch/v1/Job" }}true{{ end }}
 {{- end }}
+
+{{/*
+Takes a job as YAML, names it after its content, and lets it expire. Helm replaces a job of the same
+name, but `kubectl apply` cannot change one.
+*/}}
+{{- define "anchor.uniqueJob" -}}
+{{- $job := fromYaml . }}
+{{- $_ := set $job.metadata "name" (printf "%s-%s" $job.metadata.name (sha256sum . | trunc 8)) }}
+{{- $_ := set $job.spec "ttlSecondsAfterFinished" 86400 }}
 {{- toYaml $job }}
 {{- end }}

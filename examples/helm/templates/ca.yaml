@@ -26,7 +26,11 @@ metadata: {{- toYaml $first | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $job }}}
 subjects: [{kind: ServiceAccount, name: {{ $job }}, namespace: {{ .Release.Namespace }}}]
 ---
-{{ include "anchor.hookJob" (dict "job" (include "anchor.certifyJob" .) "context" .) }}
+{{- if include "anchor.hasCluster" . }}
+{{- include "anchor.certifyJob" . }}
+{{- else }}
+{{ include "anchor.certifyJob" . | include "anchor.uniqueJob" }}
+{{- end }}
 {{- end }}
 
 {{- define "anchor.certifyJob" }}

@@ -1,11 +1,25 @@
 {{- /*
 The members are pods 0 to replicas-1; files/members.py describes how. Nothing here depends on the
-previous release, because a rollback reuses the hooks that were rendered for its target. One job
-serves all phases, so each run deletes what an interrupted one has left running.
+previous release, because a rollback reuses the hooks that were rendered for its target.
+
+Upgrades and rollbacks have a job each. Helm gets both under one name, so each run deletes what an
+interrupted one has left running. Argo CD, which renders every sync as an install and ignores the
+hooks of a rollback, needs distinct names. Helm never runs the upgrade job of an install.
 */}}
-{{- include "anchor.hookJob" (dict "job" (include "anchor.membersJob" .) "context" .) }}
+{{- $upgrade := include "anchor.membersJob" (dict "action" "upgrade" "context" .) }}
+{{- if and .Release.IsUpgrade (include "anchor.hasCluster" .) }}
+{{- $upgrade }}
+{{- else }}
+{{- include "anchor.uniqueJob" $upgrade }}
+{{- end }}
+{{- if include "anchor.hasCluster" . }}
+---
+{{- include "anchor.membersJob" (dict "action" "rollback" "context" .) }}
+{{- end }}
 
 {{- define "anchor.membersJob" }}
+{{- $action := .action }}
+{{- with .context }}
 {{- $name := include "anchor.name" . }}
 apiVersion: batch/v1
 kind: Job
@@ -13,10 +27,12 @@ metadata:
   name: {{ $name }}-members
   labels: {{- include "anchor.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback,post-upgrade,post-rollback
+    helm.sh/hook: pre-{{ $action }},post-{{ $action }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- if eq $action "upgrade" }}
     # With a PostSync hook, a sync would wait for broken pods, and block the sync that repairs them.
     argocd.argoproj.io/hook: PreSync
+    {{- end }}
 spec:
   activeDeadlineSeconds: 280  # Helm waits for 300
   backoffLimit: 0  # the script retries
@@ -36,14 +52,17 @@ spec:
             - {{ quote $name }}
             - {{ include "anchor.peers" . }}
             - {{ quote .Values.replicas }}
+            {{- if eq $action "upgrade" }}
+            - {{ semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version | ternary "broken-first" "highest-first" }}
             - {{ include "anchor.templateHash" . | quote }}
+            {{- end }}
           env:
             - name: CURRENT_COUNT
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}-members, key: bootstrap-expect, optional: true}
             - name: CURRENT_TEMPLATE
               valueFrom:
-                configMapKeyRef: {name: {{ $name }}-members, key: pod-template, optional: true}
+                configMapKeyRef: {name: {{ $name }}-members, key: template-hash, optional: true}
       {{- if .Values.secure }}
           volumeMounts: [{name: client, mountPath: /client, readOnly: true}]
       volumes:
@@ -60,4 +79,5 @@ spec:
                   items: [{key: admin.token, path: admin.token}]
                   optional: true
       {{- end }}
+{{- end }}
 {{- end }}
