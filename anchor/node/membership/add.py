@@ -128,6 +128,7 @@ class MemberAdder:
             # Only new members are blocked. An existing one may need the response to participate.
             self._coordinator.check_not_busy()
             identity = self.verify_node(request)
+            self._check_has_recovery(identity)
             self._check_old_is_gone(request, deadline)
             if not request.incarnation:  # The request is an operator's.
                 self.inviter.invite(request.address, identity, deadline)
@@ -226,7 +227,6 @@ class MemberAdder:
             raise MembershipError(
                 f"the node at {request.address} did not send this request", WRONG_NODE
             )
-        self._check_has_recovery(identity)
         return identity
 
     def _check_has_recovery(self, identity: Identification) -> None:
