@@ -62,7 +62,7 @@ class ReplayMachine(StateMachine):
         self.limit_apply(GROUP_BYTES)
 
     def replay(self, entries: Sequence[AppliedEntry], last_revision: int = NO_LIMIT) -> int:
-        """Apply the entries before the first that exceeds ``last_revision``; return their count."""
+        """Apply entries until one has made ``last_revision`` or would exceed it; count them."""
         self._last_revision = last_revision
         done, end = 0, len(entries)
         while done < end:
@@ -83,13 +83,15 @@ class ReplayMachine(StateMachine):
         for position, entry in enumerate(entries):
             if staged.history.work_bytes > self._max_apply_bytes:
                 return
+            if staged.revision >= self._last_revision:
+                raise _ExceededError(position)
             staged.append(entry)
             if staged.revision > self._last_revision:
                 raise _ExceededError(position)
 
 
 class _ExceededError(Exception):
-    """The entry at this position of a group makes a revision beyond the limit."""
+    """The entry at this position of a group lies beyond the last revision, at least in part."""
 
     def __init__(self, position: int) -> None:
         super().__init__(position)

@@ -7,9 +7,14 @@ A timeline's newest readable backup stands for everything before it, gaps includ
 the later segments are applied to its records. Nothing else is replayed, so a damaged segment or an
 entry that cannot be applied hides no later update.
 
-If another timeline has taken the restored one's place, its records are the latest. A relative that
-may have run at the same time, such as a rehearsal, grants nothing. A token or certificate that any
-of them has revoked stays revoked, even among the old records.
+A timeline that has taken the restored one's place may have begun with outdated records, from an old
+backup file. So only the changes that it has made itself are applied. Its records replace all if
+``--users=old`` has chosen them, or if its own changes are unknown because its first backup is gone.
+A record that neither it nor the restored point has is always left out. That may be an intruder's,
+which was dropped without an ``OLD_USERS`` record, by release 0.9.0 or by restoring a backup file.
+
+A relative that may have run at the same time, such as a rehearsal, grants nothing. A token or
+certificate that any of them has revoked stays revoked, even among the old records.
 
 All other records are opaque here. Those that describe the running cluster (alarms, permissive
 members and login keys) are omitted, as in a backup.
@@ -17,6 +22,7 @@ members and login keys) are omitted, as in a backup.
 
 from __future__ import annotations
 
+import json
 import time
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,9 +30,11 @@ from itertools import chain, takewhile
 from operator import attrgetter
 from typing import TYPE_CHECKING, TypeAlias
 
+from anchor.backup.locations.backups import short_id
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import LATEST, index_of, point_of
 from anchor.backup.replay.lineage import Lineage
+from anchor.backup.timelines import cluster_of
 from anchor.fsm import ACCESS_PREFIX, MalformedPayloadError, SetAccess, decode_batch
 from anchor.fsm.encoding.records import (
     ACCESS_VERSION_KEY,
@@ -50,6 +58,11 @@ if TYPE_CHECKING:
 
 Records: TypeAlias = dict[bytes, bytes]
 
+OLD_USERS = b"old-users"
+"""The record that names the last cluster whose restore has undone changes of access."""
+
+FIRST_BACKUP_MS = 60_000  # a timeline starts its first backup within this time
+
 _RISK = "revoked access may be valid again; check 'token list' and 'user list'"
 
 
@@ -67,21 +80,26 @@ def read_access(archive: Archive, catalog: Catalog, state: ScratchState) -> Acce
     """Read what followed a state of this timeline. Anything unreadable causes a warning."""
     at_point = _saved(state.machine.access())
     ends = {catalog: _own_end(archive, catalog, state)}
+    continued = ends[catalog]  # with the changes of the successors
     revocations = _revocations(at_point, ends[catalog])
     lineage = Lineage(archive.all_catalogs, time.time() * 1000)
     successors = lineage.successors(catalog)
     for later in archive.all_catalogs[archive.all_catalogs.index(catalog) + 1 :]:
         if not (at_point or later in successors):
             continue
-        first = _first_records(archive, later)
+        first, first_ms = _first_records(archive, later)
         if later not in successors and not _have_common_origin(at_point, first):
             continue
         end = _end_from_backups(archive, later, _newest_first(later.bases, later.ordinary_backups))
         if end is None:
             archive.warn(f"the later cluster {later.cluster} has no readable backup, so {_RISK}")
-        else:
-            ends[later] = end
-            revocations |= _revocations(first, end)
+            continue
+        ends[later] = end
+        revocations |= _revocations(first, end)
+        if later in successors:
+            has_start = later.marker is not None and first_ms < later.started_ms + FIRST_BACKUP_MS
+            is_chosen = first.get(OLD_USERS) == old_users_record(later.cluster)
+            continued = _with_changes(continued, first, end) if has_start and not is_chosen else end
     revocations |= _last_removals(ends.values())
 
     line = [each for each in ends if each is catalog or each in successors]
@@ -94,7 +112,21 @@ def read_access(archive: Archive, catalog: Catalog, state: ScratchState) -> Acce
                 f"replaced cluster {source.cluster}, so {_RISK}"
             )
     old, latest = _saved(at_point | revocations), _saved(ends[source] | revocations)
+    if source is not catalog:
+        known = at_point.keys() | ends[source].keys()
+        merged = _saved({name: continued[name] for name in known & continued.keys()} | revocations)
+        if merged != latest or continued.keys() - known:
+            archive.warn(
+                f"cluster {source.cluster} has replaced cluster {catalog.cluster}, but did not "
+                "begin with its last users and tokens; check 'token list' and 'user list'"
+            )
+        latest = merged
     return AccessChoice(at_point, old, latest, source.cluster)
+
+
+def old_users_record(timeline: str) -> bytes:
+    """Return the value of ``OLD_USERS`` that names a timeline's cluster."""
+    return json.dumps({"cluster": short_id(cluster_of(timeline))}).encode()
 
 
 def replace_access(state: ScratchState, records: Records) -> None:
@@ -113,6 +145,12 @@ def _saved(records: Records) -> Records:
     """Return the records that a backup would have. An empty record is a deleted one."""
     unsaved = UNSAVED_ACCESS_PREFIX.removeprefix(ACCESS_PREFIX)
     return {name: each for name, each in records.items() if each and not name.startswith(unsaved)}
+
+
+def _with_changes(records: Records, first: Records, last: Records) -> Records:
+    """Apply the changes that have led from ``first`` to ``last``."""
+    changed = {name for name, _ in first.items() ^ last.items()}
+    return _saved(records | {name: last.get(name, b"") for name in changed})
 
 
 def _revocations(first: Records, last: Records) -> Records:
@@ -180,11 +218,12 @@ def _end_from_backups(
     return None
 
 
-def _first_records(archive: Archive, catalog: Catalog) -> Records:
+def _first_records(archive: Archive, catalog: Catalog) -> tuple[Records, int]:
+    """Return the records and the time of a timeline's oldest readable backup."""
     for backup in sorted(catalog.backups, key=attrgetter("started_at")):
         with suppress(UnusableError):
-            return _records_in(archive, backup)[0]
-    return {}
+            return _records_in(archive, backup)[0], point_of(backup).time_ms
+    return {}, 0
 
 
 def _records_in(archive: Archive, backup: FullBackup) -> tuple[Records, int]:

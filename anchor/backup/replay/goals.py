@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class Goal(NamedTuple):
-    """Where a replay stops: after an entry, or before the change after a revision.
+    """Where a replay stops: after an entry, or after the change that makes a revision.
 
     If the goal is not exact, it is an entry that cannot be read, and the point is near it.
     """

@@ -10,8 +10,9 @@ marked as unusable, and the replay starts again. An unusable backup is replaced 
 If the replay stops within a segment, the rest is applied to a copy of the state, so that the digest
 confirms that part too.
 
-A revision means the last state with that revision. It thus includes the changes to users and leases
-that were made before the next revision, whichever backup the replay starts from.
+A revision means the first state with that revision, without the later changes to users and leases,
+which make no revision. A backup at that revision may already have some of them, so it is used only
+if no earlier backup leads there.
 """
 
 from __future__ import annotations
@@ -65,26 +66,40 @@ def _state_at(archive: Archive, target: Target) -> Iterator[ScratchState]:
     goal = goal_of(archive, catalog, target)
     ordinary_backups = _ordinary_backups_for(catalog, target, goal)
     bases = [each for each in reversed(catalog.bases) if goal is not None and goal.allows(each)]
+    goal = Goal(0) if ordinary_backups or goal is None else goal
+    if at_revision := [each for each in bases if point_of(each).revision == goal.revision]:
+        earlier = [each for each in bases if each not in at_revision]
+        with replayed(archive, catalog, earlier, goal) as state:
+            if state is not None and state.machine.revision == goal.revision:
+                yield state
+                return
+        bases = [*reversed(at_revision), *earlier]
     backups = ordinary_backups or bases
     if not backups:
         raise outside(archive, target)
-    goal = Goal(0) if ordinary_backups or goal is None else goal
     with replayed(archive, catalog, backups, goal) as state:
         if state is None:
             raise without_backup(archive, catalog, target, backups)
         skipped = [archive.unusable[each.name] for each in backups[: backups.index(state.backup)]]
-        if not ordinary_backups:
-            if not goal.is_reached(state):
-                raise unreachable(archive, catalog, target, state)
-            if state.machine.revision > goal.revision:  # the revisions jumped over it
-                raise outside(archive, target)
-        elif skipped:
-            raise refusal(archive, target, f"{skipped[0]}; {reachable(state.point)}")
-        elif target.time_us not in (None, state.point.time_ms * 1000):
-            archive.warn(f"no segment covers {target}, so the backup of {state.point} is used")
+        if ordinary_backups:
+            _check_ordinary_backup(archive, target, state, skipped)
+        elif not goal.is_reached(state):
+            raise unreachable(archive, catalog, target, state)
+        elif state.machine.revision > goal.revision:  # the revisions jumped over it
+            raise outside(archive, target)
         for problem in skipped:
             archive.warn(f"{problem}; an older backup is used")
         yield state
+
+
+def _check_ordinary_backup(
+    archive: Archive, target: Target, state: ScratchState, skipped: Sequence[str]
+) -> None:
+    """Raise ArchiveError if a newer backup was skipped, and warn if the time is not exact."""
+    if skipped:
+        raise refusal(archive, target, f"{skipped[0]}; {reachable(state.point)}")
+    if target.time_us not in (None, state.point.time_ms * 1000):
+        archive.warn(f"no segment covers {target}, so the backup of {state.point} is used")
 
 
 def _ordinary_backups_for(catalog: Catalog, target: Target, goal: Goal | None) -> list[FullBackup]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from anchor.backup.replay.access import read_access, replace_access
+from anchor.backup.replay.access import OLD_USERS, old_users_record, read_access, replace_access
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.rebuild import state_at
 from anchor.backup.restore import check_empty, restore_state
@@ -66,6 +66,8 @@ def restore_archive(
         catalog = next(each for each in archive.catalogs if each.cluster == state.backup.cluster)
         access = read_access(archive, catalog, state)
         records = choose_access(access)
+        if records and records != access.latest:
+            records = records | {OLD_USERS: old_users_record(initial.cluster_id)}
         replace_access(state, records)
         used = used_revision(archive, catalog)
         initial = replace(initial, used_revision=max(used, initial.used_revision))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.backup.replay.access import OLD_USERS
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import ask, may_ask
 from anchor.conventions.text import printable
@@ -70,7 +71,7 @@ def describe_changes(old: Records, new: Records) -> list[str]:
         for key, token in before.tokens.items() ^ after.tokens.items()
     )
     others = {name for name, _ in old.items() ^ new.items() if not name.startswith(_KNOWN_RECORDS)}
-    lines += [f"record {_text(name)}: changed" for name in sorted(others)]
+    lines += [f"record {_text(name)}: changed" for name in sorted(others - {OLD_USERS})]
     return [*map(printable, lines)]
 
 

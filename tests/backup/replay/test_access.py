@@ -3,7 +3,7 @@
 import pytest
 
 from anchor.backup.replay import LATEST, Archive, Target, state_at
-from anchor.backup.replay.access import read_access
+from anchor.backup.replay.access import OLD_USERS, old_users_record, read_access
 from anchor.backup.timelines import Marker, list_extents, marker_name
 from anchor.fsm import SetAccess, Write
 from anchor.security.users import Accounts, removal_records
@@ -25,13 +25,13 @@ def read(old):
     return run
 
 
-def restored_from(parent, letter="b", recipients=()):
-    """Return a cluster that starts with the parent's records, and has a backup of them."""
+def restored_from(parent, letter="b", recipients=(), records=None):
+    """Return a cluster that starts with these records or the parent's, and has a backup of them."""
     new = Archived(parent.path, letter * 32, recipients, parent.seconds + 100)
     started_ms, others = int(new.seconds * 1000), list_extents(new.location)
     marker = Marker(started_ms=started_ms, parent=parent.cluster_id, others=others)
     new.location.create(marker_name(new.cluster_id), [marker.encode()])
-    new.execute(Write(b"k", b""), SetAccess(0, tuple(parent.machine.access().items())))
+    new.execute(Write(b"k", b""), SetAccess(0, tuple((records or parent.machine.access()).items())))
     new.first_backup = new.backup()
     return new
 
@@ -159,6 +159,7 @@ def test_a_token_stays_revoked_although_a_successor_has_it_again(old, read, targ
 def test_a_successor_counts_after_retention_has_deleted_its_start(old, read, target):
     new = restored_from(old)
     new.set_access(token_01=b"", token_02=b"")
+    new.seconds += 3600
     new.backup()
     new.first_backup.unlink()
     assert read(target).latest == {b"user/ann": b"admin"}
@@ -168,3 +169,67 @@ def test_a_successor_with_another_key_causes_a_warning(old, read, target, tmp_pa
     restored_from(old, recipients=[new_identity(tmp_path / "key")])
     assert read(target).latest == old.machine.access()
     assert "has no readable backup" in read.warnings[-1]
+
+
+@pytest.mark.usefixtures("target")
+def test_a_successor_from_an_old_file_contributes_only_its_own_changes(old, read):
+    monday = {**old.machine.access()}
+    old.set_access(user_ann=b"reader", token_01=b"", token_03=ANY)
+    old.segment()
+    new = restored_from(old, records=monday)
+    new.set_access(token_02=b"", user_bob=ANY)
+    new.segment()
+    assert read(LATEST).latest == {b"user/ann": b"reader", b"token/03": ANY, b"user/bob": ANY}
+    assert ["did not begin with its last users" in each for each in read.warnings] == [True]
+
+
+def test_a_user_that_neither_the_point_nor_the_successor_has_stays_out(old, read, target):
+    before = {**old.machine.access()}
+    old.set_access(user_eve=b"admin", token_66=ANY)
+    old.segment()
+    restored_from(old, records=before)
+    assert read(target).latest == before
+
+
+@pytest.mark.parametrize("generations", [1, 2])
+def test_what_users_old_has_undone_stays_undone_at_every_point(old, read, target, generations):
+    chosen = old.machine.access() | {OLD_USERS: old_users_record("b" * 32)}
+    old.set_access(user_ann=b"another password", user_eve=b"admin")
+    old.segment()
+    new = restored_from(old, records=chosen)
+    if generations == 2:
+        restored_from(new, "c")
+    assert read(target).latest == read(LATEST).latest == chosen
+    assert not read.warnings
+
+
+@pytest.mark.parametrize("order", ["", "backup", "segment backup backup", "backup segment"])
+@pytest.mark.usefixtures("target")
+def test_a_revision_lacks_the_changes_of_access_after_its_entry(old, read, order):
+    before = {**old.machine.access()}
+    old.put(3)
+    revision = old.machine.revision
+    old.set_access(token_66=ANY)
+    for step in order.split():
+        old.seconds += 1
+        getattr(old, step)()
+    old.put(4)
+    old.segment()
+    access = read(Target(revision))
+    assert (access.old, access.latest, read.warnings) == (before, old.machine.access(), [])
+
+
+@pytest.mark.parametrize("obstacle", ["gap", "damage"])
+@pytest.mark.usefixtures("target")
+def test_a_revision_that_no_replay_reaches_comes_from_its_oldest_backup(old, read, obstacle):
+    before = {**old.machine.access()}
+    old.put(3)
+    if obstacle == "gap":
+        old.gap()
+    else:
+        alter(old.segment())
+    old.backup()
+    old.set_access(token_66=ANY)
+    old.segment()
+    old.backup()
+    assert read(Target(old.machine.revision)).old == before
