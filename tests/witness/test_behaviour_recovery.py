@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 from anchor.raft import Entry, EntryKind, WitnessRecord
+from anchor.storage.log.stable import Divergence
 from tests.cluster.backups.support import await_archived, run_cli
 from tests.diagnostics.doctor.fixing import wait_for
 from tests.storage.builders import opened
@@ -184,3 +185,15 @@ def test_discarding_an_entry_fences_the_witness(tmp_path):
         assert WitnessRecord.decode(pair.stored_record()).is_fenced
         survivor.start()
         assert not survivor.lacks(["degraded"])
+
+
+def test_a_diverged_node_is_not_told_to_start_as_usual(tmp_path):
+    with running_pair(tmp_path, *SHORT_TIMEOUTS) as pair:
+        survivor = pair.degrade(pair.nodes[0])
+        survivor.kill_and_wait()
+        assert "start it as usual" in recover(survivor.directory, "--show")
+        with opened(survivor.directory, survivor.node_id) as directory:
+            directory.mark_diverged(Divergence(1, is_outvoted=False))
+        shown = recover(survivor.directory, "--show")
+        assert "may be WRONG" in shown
+        assert "start it as usual" not in shown

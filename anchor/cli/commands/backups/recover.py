@@ -109,16 +109,17 @@ def _recover(plan: RunRecover) -> int:
             for message in errors:
                 fail("recover", f"--members: {message}", USAGE)
             return USAGE
-        entry = _failed_entry(state)
+        revision, entry = _rehearse(state)
+        description = _describe(state, revision, witness, entry)
         if entry is not None and not plan.discard_from:
-            print(_describe(state, witness, entry), _offer(entry), sep="\n\n", flush=True)
+            print(description, _offer(entry), sep="\n\n", flush=True)
         recovery.check_discard(state, entry.failed if entry else None, plan.discard_from)
         if not plan.confirmed and not sys.stdin.isatty():
             return fail(
                 "recover", "cannot ask for confirmation without a terminal; pass --yes", USAGE
             )
         warning = _warning(state, witness, entry, plan)
-        print(_describe(state, witness, entry), warning, sep="\n\n", flush=True)
+        print(description, warning, sep="\n\n", flush=True)
         if not plan.confirmed and not _is_confirmed(state):
             return fail("recover", Effect.NONE.explain("not confirmed", "changed"), ERROR)
         if witness is not None and plan.may_fence:
@@ -130,25 +131,26 @@ def _recover(plan: RunRecover) -> int:
     return OK
 
 
-def _failed_entry(state: Survivor) -> EntryReport | None:
+def _rehearse(state: Survivor) -> tuple[int, EntryReport | None]:
+    """Return the last revision that a recovery would keep, and the entry that fails, if any."""
     from anchor.backup import recovery  # noqa: PLC0415 - loads RocksDB
 
-    _, failed, losses = recovery.rehearse(state)
-    return None if failed is None else EntryReport(state, failed, losses)
+    inherited, failed, losses = recovery.rehearse(state)
+    return inherited.revision, None if failed is None else EntryReport(state, failed, losses)
 
 
 def _show(state: Survivor, witness: WitnessReport | None, *, as_json: bool) -> None:
     from anchor.storage import StorageError  # noqa: PLC0415 - loads RocksDB
 
-    entry = None
+    revision, entry = None, None
     try:
         if state.configuration.protocol_version > NEWEST_PROTOCOL:
             print_note("the log was not checked: it needs a newer version of anchor")
         else:
-            entry = _failed_entry(state)
+            revision, entry = _rehearse(state)
     except StorageError as error:  # The operator still has to compare the survivors.
         print_note(f"the log was not checked: {error}")
-    print((_as_json if as_json else _describe)(state, witness, entry), flush=True)
+    print((_as_json if as_json else _describe)(state, revision, witness, entry), flush=True)
     if entry is not None and not as_json:
         print(f"\n{_offer(entry)}", flush=True)
 
@@ -166,7 +168,9 @@ def _is_confirmed(state: Survivor) -> bool:
         return False
 
 
-def _as_json(state: Survivor, witness: WitnessReport | None, entry: EntryReport | None) -> str:
+def _as_json(
+    state: Survivor, revision: int | None, witness: WitnessReport | None, entry: EntryReport | None
+) -> str:
     configuration = state.configuration
     fields: dict[str, object] = {
         "directory": str(state.path),
@@ -175,6 +179,7 @@ def _as_json(state: Survivor, witness: WitnessReport | None, entry: EntryReport 
         "term": state.term,
         "last_log_term": state.last_term,
         "last_log_index": state.last_index,
+        "revision": revision,
         "first_log_index": state.first_index,
         "applied_index": state.applied_index,
         "configuration_index": state.configuration_index,
@@ -199,7 +204,9 @@ def _role(state: Survivor, member_id: str) -> str:
     return "voter" if member_id in configuration.voters else "leaving"
 
 
-def _describe(state: Survivor, witness: WitnessReport | None, entry: EntryReport | None) -> str:
+def _describe(
+    state: Survivor, revision: int | None, witness: WitnessReport | None, entry: EntryReport | None
+) -> str:
     identity = state.identity
     members = [
         (
@@ -211,16 +218,17 @@ def _describe(state: Survivor, witness: WitnessReport | None, entry: EntryReport
         for _, member in sorted(state.configuration.members.items())
     ]
     committed = f"to {state.applied_index} for certain"
+    can_start = entry is None and not identity.divergence
     return "\n".join(
         (
             printable(f"{identity.node_id} of cluster {identity.cluster_id}, in {state.path}"),
             "",
             table(
-                ("LAST TERM", "LAST INDEX", "COMMITTED", "CURRENT TERM"),
-                [(state.last_term, state.last_index, committed, state.term)],
+                ("LAST TERM", "LAST INDEX", "COMMITTED", "CURRENT TERM", "REVISION"),
+                [(state.last_term, state.last_index, committed, state.term, revision)],
             ),
             table(("MEMBER", "ADDRESS", "PART", ""), members).rstrip(),
-            *(() if witness is None else ("", _wrap(witness.describe(can_start=entry is None)))),
+            *(() if witness is None else ("", _wrap(witness.describe(can_start=can_start)))),
             *(("", _wrap(warning)) if (warning := _divergence_warning(state)) else ()),
             *(("", _wrap(advice)) if (advice := _restore_advice(state)) else ()),
             *(() if entry is None else ("", _wrap(entry.advice()))),
@@ -245,8 +253,9 @@ def _restore_advice(state: Survivor) -> str:
         return ""
     location = printable(remembered.address, 1000)
     return (
-        f"The cluster has continuous backup. Check 'snapshot info {location}' first: if it "
-        f"has later writes, 'snapshot restore {location}' keeps them, and a recovery does not."
+        f"The cluster has continuous backup. Check 'snapshot info {location}' first: if its "
+        "last TO REVISION is above this node's REVISION, it has later writes. "
+        f"'snapshot restore {location}' keeps them, and a recovery does not."
     )
 
 
