@@ -36,6 +36,9 @@ Guarantees that are lost
   member may be recovered. If two are, they choose different terms, so their logs never conflict at
   the same index and term, and the higher term wins. The configuration gets a ``recovery_id``, so
   that no leader adds an excluded member and overwrites its log (:mod:`anchor.node.membership.add`).
+- **Progress, if a listed member has committed more.** It keeps those entries and rejects the
+  leader's, until it is recovered itself (:mod:`anchor.diagnostics.checks.recovery`). The recovery
+  skips the terms that this member may have used, or the logs would match with different entries.
 - **The witness.** The new configuration has none and never had one, so ``--witness`` adds another.
   The caller fences the old one (:mod:`anchor.node.witness.fencing`).
 
@@ -93,6 +96,7 @@ if TYPE_CHECKING:
     from anchor.storage.log.stable import Identity
     from anchor.storage.log_replay import FailedEntry
 
+_SKIPPED_TERMS = 1000  # more than the elections that another survivor has seen without this node
 _ORIGINAL_PREFIX = "original-"
 _NOT_COPIED = {BALLAST_FILE, HOLDER_FILE, *FILE_SYSTEM_ENTRIES}
 
@@ -277,7 +281,7 @@ def recover(
         if survivor.identity.divergence and survivor.applied_index >= log.first_index():
             log.record_snapshot(directory.state_metadata())
             log.drop_prefix(survivor.applied_index)
-        term = _next_term(survivor)
+        term = _next_term(survivor, _SKIPPED_TERMS if len(members) > 1 else 0)
         entries = new_cluster_entries(
             kept_index, term, configuration, used_revision, inherited.waiters
         )
@@ -348,8 +352,8 @@ def _with_address(member: Member, address: str) -> Member:
     return replace(member, address=address, http_address=http_address)
 
 
-def _next_term(survivor: Survivor) -> int:
+def _next_term(survivor: Survivor, skipped: int) -> int:
     """Return a term above all known ones that no other member would choose."""
     ids = sorted({survivor.identity.node_id, *survivor.configuration.members})
-    term = max(survivor.term, survivor.last_term) + 1
+    term = max(survivor.term, survivor.last_term) + 1 + skipped
     return term + (ids.index(survivor.identity.node_id) - term) % len(ids)

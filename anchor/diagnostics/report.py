@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import gevent
@@ -11,6 +12,7 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.diagnostics.disk_probe import DiskProbe
 from anchor.event_loop import internal_errors
 from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
+from anchor.raft import LogError
 from anchor.security.names import CA_KEY_FILE
 from anchor.security.token_review import describe_token, expiring_tokens, untrusted_tokens
 from anchor.security.users import AUTH_ENABLED, Accounts
@@ -63,6 +65,7 @@ class Reporter:
             "voters": sorted(configuration.voters),
             "voters_outgoing": sorted(configuration.voters_outgoing),
             "vacancies": list(configuration.vacancies),
+            "log": self._log_positions(),
             "is_flapping": node.stats.elections.is_flapping,
             "directory": str(settings.directory.absolute()),
             "fsync_seconds": fsync_seconds,
@@ -89,6 +92,15 @@ class Reporter:
             "received_at": received_at,
             "responded_at": time.time(),
         }
+
+    def _log_positions(self) -> dict[str, tuple[int, int]]:
+        """Return the index and term of the last committed entry and of the configuration."""
+        raft, positions = self._node.raft, {}
+        indexes = {"committed": raft.commit_index, "configuration": raft.configuration_index}
+        for name, index in indexes.items():
+            with suppress(LogError):  # it was compacted
+                positions[name] = index, raft.log.term(index)
+        return positions
 
     def _tokens(self) -> dict[str, object] | None:
         """Return the tokens that need attention, or None if this node ignores tokens."""

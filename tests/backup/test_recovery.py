@@ -129,7 +129,7 @@ def test_two_nodes_recovered_by_mistake_have_different_terms(tmp_path: Path) -> 
         follower(tmp_path / name, name)
         terms.append(recover(examine(tmp_path / name), members, "new").last_term)
     assert len(set(terms)) == 2
-    assert min(terms) > 4
+    assert min(terms) > 1000  # nor may they be those of elections that a survivor has missed
 
 
 def test_node_can_be_recovered_twice(tmp_path: Path) -> None:

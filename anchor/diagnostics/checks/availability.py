@@ -7,6 +7,7 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted
+from anchor.diagnostics.checks.recovery import wrong_recovery
 from anchor.diagnostics.checks.timing import longer_timeout
 from anchor.diagnostics.checks.witness import new_witness, restore_redundancy
 from anchor.diagnostics.deployments import client_command, deployment_of, start_fix
@@ -44,6 +45,14 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
         elif witness and witness.votes and witness.problem:
             message += f", and {witness.problem}"
         return [Finding(Result.FAIL, message, down, fix)]
+    if finding := wrong_recovery(cluster):
+        return [finding]
+    return _check_leader(cluster, share)
+
+
+def _check_leader(cluster: Cluster, share: str) -> list[Finding]:
+    """``share`` says how many of the voters this node reaches."""
+    node_id = cluster.node_id
     if cluster.leader_id is None:
         advice = "Fix the other findings first. If elections time out, all members need"
         message = f"there is no leader, although {node_id} reaches {share}"
@@ -94,7 +103,8 @@ def check_members(cluster: Cluster) -> list[Finding]:
         silent_ms = cluster.members[member_id].get("last_contact_ms") or 0  # none if it is new
         may_return = is_alive or silent_ms < BRIEF_SILENCE_MS
         problems.append(Finding(Result.WARN, message, [member_id], fix, may_return))
-    problems += _broken_paths(cluster)
+    if not wrong_recovery(cluster):  # A member closes the stream on which it rejects entries.
+        problems += _broken_paths(cluster)
     return problems or passed(
         f"{counted(len(cluster.members), 'member responds', 'members respond')}"
     )
@@ -195,6 +205,8 @@ def check_lag(cluster: Cluster) -> list[Finding]:
     """
     if (leader_id := cluster.leader_id) is None:
         return passed("not checked, because there is no leader")
+    if wrong_recovery(cluster):
+        return passed("not checked, because the members' logs conflict")
     commit_index = max(each["status"]["commit_index"] for each in cluster.documents.values())
     problems = []
     for member_id, document in cluster.documents.items():

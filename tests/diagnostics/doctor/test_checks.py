@@ -55,7 +55,12 @@ FAR_LEADER = {
     "node1.min_round_trip_seconds": {"node2": 0.08, "node3": 0.08},
     "node2.min_round_trip_seconds": {"node3": 0.001},
 }
+WRONG_RECOVERY = {
+    "*.log": {"committed": [8, 2], "configuration": [9, 3]},
+    "node2.log": {"committed": [9, 2], "configuration": [1, 1]},
+}
 PROBLEMS = [
+    ("quorum", "FAIL", WRONG_RECOVERY),
     ("quorum", "FAIL", {"node2": "unreachable", "node3": "unreachable"}),
     ("quorum", "FAIL", {"*.status.leader_id": None}),
     ("quorum", "FAIL", {"node1.unready": {"membership": "joining"}, "node1.voters": []}),
@@ -169,6 +174,8 @@ def test_every_check_is_also_seen_to_fail_on_a_real_cluster():
         {"node1.status.archive": ARCHIVE, "node2.status.archive": ARCHIVE | {"lag_seconds": 5}},
         {"*.launch.settings.backup-to": "/a", "node2.launch.settings.backup-to": "/b"},
         {"node2.is_pinned": True},
+        WRONG_RECOVERY | {"node2.log": {"committed": [8, 2], "configuration": [1, 1]}},
+        WRONG_RECOVERY | {"node2.log": {"committed": [20, 3]}},
         {"*.vacancies": ["node4"]},
         FAR_LEADER | {"node1.far_seconds": 0.1},  # a busy leader
         FAR_LEADER | {"node1.min_round_trip_seconds": {"node2": 0.015, "node3": 0.08}},
@@ -318,3 +325,11 @@ def test_a_broken_path_between_two_other_members_is_named():
     [finding] = CHECKS["members"](cluster)
     assert (finding.result, finding.is_provisional) == (Result.WARN, True)
     assert finding.message.startswith("node2 cannot reach node3 at ")
+
+
+def test_a_second_recovery_is_advised_only_while_it_loses_no_writes():
+    [(_, stuck)] = problems(WRONG_RECOVERY)
+    assert "recover --dir /data/node2 --members node1=host-node1:7001," in stuck.fix.command
+    continued = {"node3.log": {"committed": [10, 4], "configuration": [9, 3]}}
+    [(_, finding)] = problems(WRONG_RECOVERY | continued)
+    assert (finding.members, "recover" in finding.fix.command) == (["node2"], False)
