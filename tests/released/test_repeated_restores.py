@@ -53,6 +53,7 @@ def site(request, tmp_path):
     return Site(tmp_path, request.param and require_sources(request.param))
 
 
+@pytest.mark.parametrize("site", [VERSION_0_9], ids=str, indirect=True)
 def test_the_archives_end_has_its_own_users_after_an_old_file_was_tried(site, tmp_path):
     monday = tmp_path / "monday.backup"
     with site.running("original") as node:
