@@ -137,3 +137,15 @@ def test_changed_files_are_read_again(rendered, tmp_path):
         rendered("{% include 'part' %}")
     with pytest.raises(DeliveryError, match="cannot read the template"):
         Template(tmp_path / "missing", warn_of_skipped).render(KEYS)
+
+
+def test_an_output_that_varies_changes_only_with_the_keys_or_the_files(rendered, tmp_path):
+    source = "{{ lipsum(1) }}{% include 'part' ignore missing %}"
+    other_keys = Input(2, {b"app/": {b"v": b"1"}})
+    outputs = [rendered(source), rendered(source, other_keys), rendered(source + " ")]
+    assert rendered(source, Input(3, KEYS.prefixes)) == outputs[0]
+    for text in "one", "two":
+        (tmp_path / "part").write_text(text)
+        outputs.append(rendered(source))
+        assert outputs[-1].endswith(text)
+    assert len(set(outputs)) == 5

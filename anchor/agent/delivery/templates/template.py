@@ -13,6 +13,7 @@ Jinja2 confuses the members of a mapping with its methods: ``keys.items`` is nev
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import os
 import socket
@@ -40,6 +41,7 @@ from anchor.agent.delivery.templates.metadata import (
     unguarded,
 )
 from anchor.agent.delivery.templates.services import Services
+from anchor.conventions.rollouts import digest_of
 from anchor.conventions.text import printable
 from anchor.formats.documents import yaml_text
 from anchor.formats.typed_values import as_text
@@ -52,6 +54,7 @@ if TYPE_CHECKING:
 
 # ruff: noqa: ANN401 - a template can pass any value
 
+_MAX_OUTPUTS = 8  # A rollout also renders the earlier keys that its records name.
 _METHOD_FILTER = "_method"
 _TRUE, _FALSE = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
 _TEXT_FILTERS = (
@@ -67,7 +70,11 @@ _TEXT_FILTERS = (
 
 
 class Template:
-    """A template file. Each ``render`` reads it again, with the files that it includes."""
+    """A template file. Each ``render`` reads it again, with the files that it includes.
+
+    The same keys and files give the same output, even if the template uses chance or the time.
+    Otherwise each comparison with the destination would reload the program.
+    """
 
     def __init__(
         self,
@@ -85,6 +92,7 @@ class Template:
         self._allows_empty = allows_empty
         self._typed = typed
         self._skipped: dict[bytes, str] = {}  # in the last rendering of current keys
+        self._outputs: dict[bytes, bytes] = {}  # by a digest of their input; the last used is last
 
     def render(self, keys: Input) -> bytes:
         """Return the output in UTF-8. Raises DeliveryError, which names the line.
@@ -92,9 +100,9 @@ class Template:
         ``on_skipped`` gets a malformed instance and its fault once, until that has been corrected.
         """
         texts = _Keys(as_text(keys) if self._typed else keys)
-        services, literals = Services(keys), Literals()
+        services, literals, loader = Services(keys), Literals(), _Loader(self.path.parent)
         try:
-            output = self._render(texts, services, literals)
+            output = self._render(texts, services, literals, loader)
         finally:
             if not keys.is_past:
                 self._on_skipped(dict(sorted(services.skipped.items() - self._skipped.items())))
@@ -107,6 +115,15 @@ class Template:
                 "no key is a valid instance, so the file stays as it is; "
                 "--allow-empty would write it without any"
             )
+        return self._first_output(keys, loader.sources, output)
+
+    def _first_output(self, keys: Input, sources: dict[str, str], output: bytes) -> bytes:
+        """Return what the same input gave before, or else remember this output."""
+        inputs = [*map(digest_of, keys.prefixes.values())], sorted(sources.items())
+        digest = hashlib.sha256(ascii(inputs).encode()).digest()
+        self._outputs[digest] = output = self._outputs.pop(digest, output)
+        if len(self._outputs) > _MAX_OUTPUTS:
+            del self._outputs[next(iter(self._outputs))]
         return output
 
     def _warn_of_uncovered(self, services: Services, literals: Literals) -> None:
@@ -118,13 +135,16 @@ class Template:
                 f"add its prefix, such as services/{shown}/"
             )
 
-    def _render(self, keys: _Keys, services: Services, literals: Literals) -> bytes:
+    def _render(
+        self, keys: _Keys, services: Services, literals: Literals, loader: _Loader
+    ) -> bytes:
         try:
             source = self.path.read_bytes().decode()
         except (OSError, UnicodeDecodeError) as error:
             reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
             raise DeliveryError(f"cannot read the template {self.path}: {reason}") from None
-        environment = _Environment(self.path.parent, "\r\n" if "\r\n" in source else "\n", literals)
+        loader.sources[self.path.name] = source
+        environment = _Environment(loader, "\r\n" if "\r\n" in source else "\n", literals)
         try:
             code = environment.compile(source, self.path.name, str(self.path))
             template = jinja2.Template.from_code(environment, code, environment.make_globals(None))
@@ -138,6 +158,19 @@ class Template:
                         raise
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
             raise DeliveryError(describe(error, self.path, literals)) from None
+
+
+class _Loader(jinja2.FileSystemLoader):
+    """Records the text of each file that a rendering reads."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.sources: dict[str, str] = {}
+
+    def get_source(self, environment: jinja2.Environment, template: str) -> Any:
+        found = super().get_source(environment, template)
+        self.sources[template] = found[0]
+        return found
 
 
 class _Keys(Mapping[str, str]):
@@ -195,9 +228,9 @@ class _Context(runtime.Context):
 class _Environment(jinja2.Environment):
     context_class = _Context
 
-    def __init__(self, directory: Path, newline: Any, literals: Literals) -> None:
+    def __init__(self, loader: _Loader, newline: Any, literals: Literals) -> None:
         super().__init__(
-            loader=jinja2.FileSystemLoader(directory),
+            loader=loader,
             keep_trailing_newline=True,
             newline_sequence=newline,
             finalize=_defined,
