@@ -22,6 +22,7 @@ or *rejected* while the failure of an attempt is on record.
 8. An ``exec`` that cannot start with the last good version alternates between it and the newest.
    If the newest then works, the failures of hosts that are gone are deleted, as its own would be.
 9. An unhealthy host pauses the turns too (``health.py``), but not a return to keys that it kept.
+   It takes other keys before the hosts that still serve.
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from anchor.conventions.rollouts import (
     CURRENT,
     DIED,
     FAILED,
+    UNHEALTHY,
     WAITING,
     Attempt,
     Version,
@@ -152,7 +154,8 @@ class Situation:
             return Decision(Action.WAIT)
         if own is None:
             leader = next((each for each in self._rejections if self._is_running(each.host)), None)
-            if (leader or self._leaves_it_to_others()) and not self._is_proven:
+            awaits_proof = (leader or self._leaves_it_to_others()) and not self._is_proven
+            if awaits_proof or self._yields_to_unhealthy_host():
                 return Decision(Action.WAIT, leader)
         return Decision(Action.ATTEMPT)
 
@@ -341,6 +344,19 @@ class Situation:
         peers = (each for each in self.statuses() if each.host != self.host.name)
         failed = (each for each in peers if each.attempt == self.host.held_by)
         return any(each.state == FAILED and each.revision for each in failed)
+
+    def _yields_to_unhealthy_host(self) -> bool:
+        """Return whether this host serves, and one that does not is about to take the change."""
+        host = self.host
+        outdated = (each for each in self.pauses if not agree(each.prefixes, host.newest.prefixes))
+        unhealthy = {each.process for each in outdated if each.is_health_pause}
+        if not (unhealthy and host.is_well) or host.process in unhealthy:
+            return False
+        # A host that is paused may be waiting for this one.
+        peers = (each for each in self.statuses() if each.process in unhealthy)
+        return any(
+            each.state in {UNHEALTHY, WAITING, APPLYING} and not each.is_paused for each in peers
+        )
 
     def _awaits_proof_of_other_prefixes(self) -> bool:
         """Return whether this host would probably fail again, and reject innocent prefixes."""

@@ -78,6 +78,33 @@ def test_an_undo_or_a_correction_does_not_wait(world, first, value, is_killed):
     expect_completion(world, value)
 
 
+@pytest.mark.parametrize("value", ["one", "three"])
+def test_all_unhealthy_hosts_take_a_correction_before_one_that_serves(world, value):
+    world.put("two")
+    expect_completion(world)
+    *unhealthy, serving = world.running
+    for each in unhealthy:
+        make_unhealthy(each)
+    world.put(value)
+    for each in unhealthy:
+        run_alone(serving)
+        assert serving.confirmed == "two"
+        each.is_unhealthy = False
+        run_alone(each)
+    expect_completion(world, value)
+
+
+def test_a_correction_that_fails_on_an_unhealthy_host_reaches_no_other(world, first):
+    make_unhealthy(first)
+    world.put("bad")
+    run_alone(world.running[1])
+    world.settle()
+    assert (world.reached, world.state()) == ({first.name}, "failed")
+    first.is_unhealthy = False
+    world.put("three")
+    expect_completion(world, "three")
+
+
 def test_a_host_that_lacks_the_change_delays_neither_it_nor_its_undo(world, first):
     expect_completion(world)
     make_unhealthy(first)
