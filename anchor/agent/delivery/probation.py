@@ -6,9 +6,8 @@ One crash says little, so the evidence is a comparison of the new keys with the 
                               ^---- the old keys crash too, or a retry ---'
 
 Servers start with the old keys only while the change is blamed. An outside fault can mislead a
-comparison in both directions, so it is repeated a few times before its result is final. A change
-is cleared only if the old keys crash with the same error as the new ones. A failed start never
-clears it.
+comparison in both directions, so it is repeated a few times before the blame is final. Crashes of
+the old keys never clear a change, because one faulty host would then release it to all others.
 
 If a change was made during the probation of another, the old keys may hold the cause too. The
 repetitions therefore use the stable keys, which are those from before all such changes.
@@ -73,17 +72,15 @@ def extended(state: Probation, now: int) -> Probation:
     return replace(state, stage=WATCHED, end=now + PROBATION_SECONDS) if is_watched else state
 
 
-def after_crash(
-    state: Probation, error: str, uptime: int | None, now: int, *, is_new: bool
-) -> Probation:
+def after_crash(state: Probation, uptime: int | None, now: int, *, is_new: bool) -> Probation:
     """Return the state after a server's crash. ``uptime`` is None if it has failed its trial."""
     if not is_new:
-        return _after_crash_of_old(state, error, uptime, now)
+        return _after_crash_of_old(state, uptime, now)
     is_only_broken_host = uptime is None and state.stage == WATCHED
     if state.stage == BLAMED or now >= state.end or is_only_broken_host:
         return state
     longest_uptime = min(max(state.uptime, uptime or 0), MAX_UPTIME_SECONDS)
-    state = replace(state, error=error, uptime=longest_uptime)
+    state = replace(state, uptime=longest_uptime)
     if state.stage == WATCHED:
         return _suspect(state, now, now)
     if now - (uptime or 0) < state.since:
@@ -93,14 +90,10 @@ def after_crash(
     return replace(state, stage=BLAMED, end=now + state.uptime + RETRY_SECONDS[state.retries])
 
 
-def _after_crash_of_old(state: Probation, error: str, uptime: int | None, now: int) -> Probation:
+def _after_crash_of_old(state: Probation, uptime: int | None, now: int) -> Probation:
     has_run_longer = (uptime or 0) >= state.uptime + PROBATION_SECONDS
     if state.stage != BLAMED or state.end == NEVER or has_run_longer:
         return state
-    # A host that cannot start at all must not release a bad change to the others.
-    is_same_crash = uptime is not None and error == state.error
-    if is_same_crash and state.ties >= len(COMPARISON_SECONDS):
-        return replace(state, stage=CLEARED, end=0)
     ties = min(state.ties + 1, len(COMPARISON_SECONDS))
     state = replace(_against_stable(state), ties=ties)
     return _suspect(state, now + COMPARISON_SECONDS[ties - 1], now)

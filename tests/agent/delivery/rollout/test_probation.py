@@ -68,13 +68,25 @@ def test_a_change_does_not_fail_if_the_previous_password_is_revoked(world):
 
 
 @pytest.mark.parametrize("seconds", [30, 200])
-def test_a_change_lasts_on_workers_that_exit_regularly(world, seconds):
+def test_workers_that_exit_regularly_mostly_run_the_change(world, seconds):
     change(world, "two")
     world.lifetimes = {"one": seconds, "two": seconds}
-    world.elapse(3000, step=30)
-    for _ in range(20):
+    contents = []
+    for _ in range(120):
         world.elapse(30, step=30)
-        assert (world.having("one"), world.attempts) == ([], {})
+        contents += world.contents()
+    assert contents.count("two") > 0.6 * len(contents)
+
+
+def test_a_host_that_crashes_with_any_keys_does_not_release_a_bad_change(world):
+    world.put("late")
+    [faulty] = world.run_until(lambda: world.having("late"))
+    world.lifetimes = {"late": 60}
+    for _ in range(60):
+        faulty.crash()
+        world.elapse(60, step=60)
+    assert len(world.having("one")) >= 2  # One more turn may have begun.
+    assert world.state() != "current"
 
 
 def test_a_host_that_cannot_start_does_not_release_a_bad_change(world):
@@ -142,7 +154,7 @@ def test_a_broken_host_that_returns_under_new_names_does_not_fail_a_good_change(
 
 def test_a_crash_after_a_long_uptime_pauses_for_ten_minutes():
     watched = Probation(end=10_000)
-    assert after_crash(watched, "crashed", 3000, 5000, is_new=True).end == 5600
+    assert after_crash(watched, 3000, 5000, is_new=True).end == 5600
 
 
 @pytest.mark.parametrize("remedy", ["retry", "wait", "remove"])
