@@ -41,6 +41,12 @@ if TYPE_CHECKING:
 
 STARTUP_SECONDS = 20.0  # after the trial, for a slow server to pass its check
 CHECK_INTERVAL_SECONDS, CHECK_TIMEOUT_SECONDS = 0.5, 5.0
+FIRST_CHECK_SECONDS = 10.0  # A longer trial is checked from then on, to notice a hang.
+HANG_SECONDS = 15.0
+"""A stop fails the change if the check has failed this much longer than at the previous start.
+
+Kubernetes' default liveness probe stops a container after 20 to 30 s, before the trial's verdict.
+"""
 CRASH_SECONDS = 1.0  # Without a trial, variables are cached unless the command fails this soon.
 
 _CLEAN_EXIT_CODES = {0, -signal.SIGTERM, 128 + signal.SIGTERM}
@@ -71,6 +77,7 @@ class ProcessTarget:
     crash: str = field(default="", init=False)
     """How the latest run has failed after its trial, if it has."""
     _started_at: float = field(default=0.0, init=False)
+    _startup_seconds: float = field(default=0.0, init=False)  # see ``_await_health``
     _newest: Command | None = field(default=None, init=False)
     _failed: list[Command | None] = field(default_factory=list, init=False)  # without content
 
@@ -121,13 +128,10 @@ class ProcessTarget:
 
     def repeat_check(self) -> str | None:
         """Return why the check fails, "" if it passes, or None if no server is meant to pass it."""
-        run, reason = self._serving, ""
+        run = self._serving
         if run is None or self._confirmed is None:
             return None
-        try:
-            checks.check_of(self.check, self._confirmed)(CHECK_TIMEOUT_SECONDS)
-        except checks.CheckError as error:
-            reason = str(error)
+        reason = str(self._run_check(self._confirmed) or "")
         return None if run.is_stopping or self.supervisor.is_finished() else reason
 
     def record_crash(self) -> Probation | None:
@@ -189,18 +193,18 @@ class ProcessTarget:
 
     def _try(self, command: Command, purpose: str) -> Run:
         """Give the command a trial. If it runs already, only its check has yet to pass."""
-        run = self.supervisor.run
+        run, seconds = self.supervisor.run, 0.0
         if run is None or run.has_exited or command != self._started:
-            run = self._restart(command, purpose)
-            if self.trial_seconds:
-                self._expect_running(run, self.trial_seconds)
+            run, seconds = self._restart(command, purpose), self.trial_seconds
         if self.check:
-            self._await_health(run, command)
+            self._await_health(run, command, seconds)
+        elif seconds:
+            self._expect_running(run, seconds)
         return run
 
     def _expect_running(self, run: Run, seconds: float) -> None:
         """Wait, and raise DeliveryError if the command exits or is being stopped."""
-        run.wait(seconds)
+        self.supervisor.await_run(run, seconds)
         if self.supervisor.is_finished() or (run.has_exited and self.supervisor.was_stopped(run)):
             raise StoppedError
         if run.has_exited:
@@ -217,19 +221,45 @@ class ProcessTarget:
             when = "before it passed the check" if self.check else when
             raise DeliveryError(f"the command {describe_exit(run.exit_code)} {when}")
 
-    def _await_health(self, run: Run, command: Command) -> None:
-        check, deadline = checks.check_of(self.check, command), clock() + STARTUP_SECONDS
-        while True:
-            try:
-                check(CHECK_TIMEOUT_SECONDS)
-                break
-            except checks.CheckError as error:
-                self._expect_running(run, CHECK_INTERVAL_SECONDS)
-                if clock() >= deadline:
-                    if error.output:
-                        self.reporter.warning(f"the check printed: {printable(error.output, 300)}")
-                    raise DeliveryError(f"the command is not healthy: {error}") from None
-        self._expect_running(run, 0.0)
+    def _await_health(self, run: Run, command: Command, trial_seconds: float) -> None:
+        """Wait until the check passes after the trial, and note for how long it failed before."""
+        passed_at, longest_failure = clock(), 0.0
+        trial_end = passed_at + trial_seconds
+        self._expect_running(run, min(trial_seconds, FIRST_CHECK_SECONDS))
+        error = None
+        try:
+            while True:
+                is_trial_over = clock() >= trial_end
+                result = self._run_check(command)
+                self._expect_running(run, 0.0)  # A server that is being stopped may fail its check.
+                if error := result:
+                    longest_failure = max(longest_failure, clock() - passed_at)
+                elif is_trial_over:
+                    self._startup_seconds = longest_failure
+                    return
+                else:
+                    passed_at = clock()
+                seconds = min(checks.INTERVAL_SECONDS, trial_end - clock())
+                self._expect_running(run, max(seconds, CHECK_INTERVAL_SECONDS))
+                if error and is_trial_over and clock() >= trial_end + STARTUP_SECONDS:
+                    raise self._unhealthy("is not healthy", error)
+        except StoppedError:
+            is_overdue = clock() - passed_at >= self._startup_seconds + HANG_SECONDS
+            if error and is_overdue and self.has_content:
+                raise self._unhealthy("was not healthy when exec was stopped", error) from None
+            raise
+
+    def _run_check(self, command: Command) -> checks.CheckError | None:
+        try:
+            checks.check_of(self.check, command)(CHECK_TIMEOUT_SECONDS)
+        except checks.CheckError as error:
+            return error
+        return None
+
+    def _unhealthy(self, state: str, error: checks.CheckError) -> DeliveryError:
+        if error.output:
+            self.reporter.warning(f"the check printed: {printable(error.output, 300)}")
+        return DeliveryError(f"the command {state}: {error}")
 
     def _restart(self, command: Command, purpose: str) -> Run:
         """Replace the run. Raises DeliveryError."""
@@ -240,6 +270,7 @@ class ProcessTarget:
             self.reporter.info(f"restarting the command {purpose}")
             old.was_interrupted = False
             self.supervisor.end_run()
+            self.supervisor.await_run(old)
         self._started_at = clock()
         try:
             return self.supervisor.start(command, self._on_exit)

@@ -11,7 +11,8 @@ to its owner, the process that started it, in lines on a socket:
 - The owner sends ``signal NUMBER``, ``forward NUMBER`` and ``deadline TIME``. The end of the
   stream kills the run.
 - The reaper sends the command's process ID, or a negated ``errno``, and later the exit code. It
-  sends ``leftovers CODE NAMES`` in between if the command exits before its descendants.
+  sends ``leftovers CODE NAMES`` in between if the command exits before its descendants, and
+  ``killed NAMES`` before it sends SIGKILL.
 
 Without subreapers or ``/proc``, as on macOS, only the command's process group can be stopped.
 """
@@ -87,7 +88,7 @@ def signal_group(group: int, number: int) -> bool:
     return True
 
 
-def _read(path: str) -> bytes:
+def read_proc(path: str) -> bytes:
     """Read a file of ``/proc``, which is empty if its process is gone."""
     try:
         with open(path, "rb", buffering=0) as file:
@@ -96,12 +97,13 @@ def _read(path: str) -> bytes:
         return b""
 
 
-def _status(process: str) -> dict[bytes, list[bytes]]:
-    lines = (line.partition(b":") for line in _read(f"/proc/{process}/status").splitlines())
+def status_of(process: str) -> dict[bytes, list[bytes]]:
+    """Return the words of each line of a process's status, or nothing if it is gone."""
+    lines = (line.partition(b":") for line in read_proc(f"/proc/{process}/status").splitlines())
     return {name: value.split() for name, _, value in lines}
 
 
-def _child_lister() -> Callable[[str], list[str]]:
+def child_lister() -> Callable[[str], list[str]]:
     """Return a function that lists the children of a process, the youngest last."""
 
     def from_threads(process: str) -> list[str]:
@@ -109,14 +111,14 @@ def _child_lister() -> Callable[[str], list[str]]:
             threads = os.listdir(f"/proc/{process}/task")
         except OSError:
             return []
-        lists = (_read(f"/proc/{process}/task/{thread}/children") for thread in threads)
+        lists = (read_proc(f"/proc/{process}/task/{thread}/children") for thread in threads)
         return b" ".join(lists).decode().split()
 
     if os.access("/proc/thread-self/children", os.R_OK):
         return from_threads
     children: dict[str, list[str]] = {}  # The kernel lacks CONFIG_PROC_CHILDREN.
     for process in filter(str.isdigit, os.listdir("/proc")):
-        for parent in _read(f"/proc/{process}/stat").rpartition(b")")[2].split()[1:2]:
+        for parent in read_proc(f"/proc/{process}/stat").rpartition(b")")[2].split()[1:2]:
             children.setdefault(parent.decode(), []).append(process)
     return lambda process: children.get(process, [])
 
@@ -130,7 +132,7 @@ class Descendants:
         self._command = command
         self._is_subreaper = is_subreaper and os.access("/proc/self/status", os.R_OK)
         # /proc may belong to an outer PID namespace, which numbers the processes differently.
-        self._namespace_level = len(_status("self").get(b"NSpid", [b""])) - 1
+        self._namespace_level = len(status_of("self").get(b"NSpid", [b""])) - 1
 
     def reap(self) -> bool:
         """Reap the children that have exited, and return whether any process of the run remains."""
@@ -143,9 +145,9 @@ class Descendants:
         return self._is_subreaper or self.exit_code is None or signal_group(self._command, 0)
 
     def names(self) -> bytes:
-        """Name some of the processes that have lost their parent."""
-        orphans = _child_lister()(os.readlink("/proc/self")) if self._is_subreaper else []
-        names = {b" ".join(_status(process).get(b"Name", [])) for process in orphans}
+        """Name the command if it runs, and some of the processes that have lost their parent."""
+        orphans = child_lister()(os.readlink("/proc/self")) if self._is_subreaper else []
+        names = {b" ".join(status_of(process).get(b"Name", [])) for process in orphans}
         return b", ".join(sorted(names)[:_MAX_NAMES]) or b"its process group"
 
     def signal(self, number: int) -> None:
@@ -185,12 +187,12 @@ class Descendants:
             has_group = self.exit_code is not None or signal_group(self._command, 0)
             yield -self._command if has_group else self._command
             return
-        children_of = _child_lister()
+        children_of = child_lister()
         pending = [*children_of(os.readlink("/proc/self"))]
         members = {self._command}
         while pending:
             process = pending.pop()
-            status = _status(process)
+            status = status_of(process)
             if not status or (status[b"Name"] == [_NAME] and not with_nested_runs):
                 continue
             try:
@@ -259,6 +261,7 @@ def main(  # noqa: PLR0913, PLR0917 - one for each policy of a run
     _write(channel, b"%d\n" % pid)
     run = Descendants(pid, is_subreaper=is_subreaper)
     if not _supervise(run, channel, deadline, grace_seconds, keeps_daemons=keeps_daemons):
+        _write(channel, b"killed %b\n" % run.names())
         run.kill()
     _write(channel, b"%d\n" % (run.exit_code or 0))
     while _receive(channel):  # The owner must first stop adopting orphans.

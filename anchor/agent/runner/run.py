@@ -70,6 +70,8 @@ class Run:
         """The command's, once it ``has_exited``; the negated number if a signal killed it."""
         self.leftovers = ""
         """The names of the processes that outlive the command, until they are gone."""
+        self.killed = ""
+        """The names of the processes that the reaper had to kill, once the run has ended."""
         self.has_exited = self.is_stopping = False
         self.was_interrupted = False
         """Whether it got a SIGINT or SIGQUIT that it was free to survive."""
@@ -121,11 +123,11 @@ class Run:
                 self._reaper = spawn(passed)
             other_end.close()
             self._send(marshal.dumps((import_setup, _REAPER_SOURCE, arguments)))
-            self._pid = self._receive() or 0
-            if self._pid < 0:
+            self.pid = self._receive() or 0
+            if self.pid < 0:
                 self._reaper.wait()
-                raise OSError(-self._pid, os.strerror(-self._pid))
-            if not self._pid and self._reaper.wait() >= 0:
+                raise OSError(-self.pid, os.strerror(-self.pid))
+            if not self.pid and self._reaper.wait() >= 0:
                 raise OSError(errno.ECHILD, f"its helper process {sys.executable} failed")
             on_failure.pop_all()
 
@@ -172,7 +174,7 @@ class Run:
             self.exit_code = code
         else:  # the reaper was killed
             self._reaper.wait()
-            command = self._pid or self._reaper.pid  # It may have died before its first reply.
+            command = self.pid or self._reaper.pid  # It may have died before its first reply.
             if self._is_subreaper:
                 reaper.Descendants(command, is_subreaper=True).kill()
             else:
@@ -196,11 +198,15 @@ class Run:
     def _receive(self) -> int | None:
         with contextlib.suppress(ConnectionError):
             while line := self._replies.readline():
-                if not line.startswith(b"leftovers"):
+                kind, _, rest = os.fsdecode(line.strip()).partition(" ")
+                if kind == "killed":
+                    self.killed = rest
+                elif kind == "leftovers":
+                    code, _, self.leftovers = rest.partition(" ")
+                    self.exit_code, self.has_exited = int(code), True
+                    self._on_exit(self)
+                else:
                     return int(line)
-                _, code, self.leftovers = os.fsdecode(line.strip()).split(" ", 2)
-                self.exit_code, self.has_exited = int(code), True
-                self._on_exit(self)
         return None
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from anchor.agent.runner.command import describe_exit
 from anchor.agent.runner.reaper import FORWARDED_SIGNALS, NEVER, TERMINATION_SIGNALS
 from anchor.agent.runner.run import Run
+from anchor.agent.runner.scripts import foreground_commands, has_null_input
 from anchor.agent.runner.signals import wait_for_signal
 
 if TYPE_CHECKING:
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 _INTERRUPT = signal.SIGURG  # ends a wait of the main thread; it has no effect by default
 _INTERRUPT_SECONDS = 0.01
 _LIKELY_STOP_SECONDS, _UNLIKELY_STOP_SECONDS = 1.0, 0.25
+_SCRIPT_SECONDS = 0.5  # for a script to act on SIGTERM, before its foreground command gets it
+_POLL_SECONDS = 0.1
 
 
 class Role(NamedTuple):
@@ -94,6 +97,7 @@ class Supervisor:
     ) -> Run:
         """Start a ``Run``, after the last one has ended. Raises CommandError or Stopped."""
         role = self._role
+        gets_input = role.is_server or (role.is_wrapped and not os.isatty(0))
 
         def report_exit(run: Run) -> None:
             if run.leftovers and not (run.is_stopping or run.was_interrupted):
@@ -102,6 +106,8 @@ class Supervisor:
                     f"{command.name} {describe_exit(run.exit_code)}, so what it left in the "
                     f"background is stopped: {run.leftovers}{advice}"
                 )
+            if run.killed:
+                self._reporter.warning(f"sent SIGKILL to what did not stop in time: {run.killed}")
             on_exit(run)
 
         with self._lock:
@@ -109,7 +115,7 @@ class Supervisor:
                 raise Stopped
             self.run = Run(
                 command, report_exit, deadline=deadline, shares_group=self._shares_group,
-                stdin=role.is_server or (role.is_wrapped and not os.isatty(0)),
+                stdin=gets_input and not has_null_input(),  # It then gets a writable /dev/null.
                 inherits_descriptors=role.is_wrapped, keeps_daemons=not role.is_wrapped,
             )  # fmt: skip
             return self.run
@@ -128,19 +134,32 @@ class Supervisor:
                 self.run.forward(received.number)
 
     def end_run(self) -> None:
-        """Stop the latest run within its grace period, and wait until all its processes are gone.
+        """Make the latest run end within its grace period. The caller waits for that.
 
-        A server gets SIGTERM alone and only once, so that it can let its workers finish.
+        A server gets SIGTERM alone and only once, so that it can let its workers finish. That also
+        holds for a server in the foreground of a script that has a trap.
         """
         with self._lock:
             if (run := self.run) is None:
                 return
             if not self._role.is_server:
                 run.stop()
-            elif not run.is_stopping:
-                run.expect_exit()
-                run.forward(signal.SIGTERM)
-        run.wait()
+            if run.is_stopping:
+                return
+            foreground = foreground_commands(run.pid)  # first, to spare the commands of a trap
+            run.expect_exit()
+            run.forward(signal.SIGTERM)
+        for each in foreground:
+            run.wait(_SCRIPT_SECONDS)
+            if not run.has_exited:  # Otherwise the reaper has signaled all that is left.
+                each.terminate()
+
+    def await_run(self, run: Run, seconds: float = NEVER) -> None:
+        """Wait until the run has ended, this time has passed, or ``finish`` is called."""
+        deadline = time.monotonic() + seconds
+        while not self.is_finished() and (remaining := deadline - time.monotonic()) > 0:
+            if run.wait(min(remaining, _POLL_SECONDS)):
+                return
 
     def finish(self, error: BaseException | None = None) -> None:
         """Start no further run, and end ``wait`` and ``interruptible``, from any thread."""
@@ -157,6 +176,8 @@ class Supervisor:
         self._finished.wait()
         if self._error is not None:
             self.end_run()
+            if self.run is not None:
+                self.run.wait()
             raise self._error
 
     def is_finished(self, within_seconds: float = 0.0) -> bool:

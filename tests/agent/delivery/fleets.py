@@ -27,6 +27,13 @@ while kill -0 $PPID && { [ "$V" != bad ] || [ -e gate ]; }; do sleep 0.05; done
 exit 1
 """
 
+# Once the file "drain" exists, it drains after SIGTERM until it is killed.
+DRAINING = """
+trap '[ -e drain ] && trap "" TERM && echo "start $1 draining" >> log && exec sleep 600' TERM
+echo "start $1 $V" >> log
+sleep 600 & wait
+"""
+
 _numbers = count()
 
 

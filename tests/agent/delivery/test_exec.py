@@ -244,7 +244,8 @@ def test_only_a_valid_change_restarts_and_never_beside_the_old_command(app):
     app.put("VALUE", "2")
     assert [line_of(process), line_of(process)] == ["SIGTERM", "started 2"]
     process.terminate()
-    assert process.communicate(timeout=60)[1].count(b"restarting") == 1
+    errors = process.communicate(timeout=60)[1]
+    assert (errors.count(b"restarting"), errors.count(b"sent SIGKILL")) == (1, 1)
 
 
 def test_a_restart_stops_the_child_of_a_shell_and_waits_for_it(app):
@@ -265,16 +266,22 @@ print(input())
 
 
 @pytest.mark.extended
-def test_celery_finishes_its_task_at_a_restart_and_at_shutdown(app, tmp_path):
+@pytest.mark.parametrize(
+    "script",
+    ['exec "$@"', """trap 'kill $!; wait' TERM; "$@" & wait""", """trap : EXIT TERM; "$@" """],
+    ids=["direct", "forward", "cleanup"],
+)
+def test_celery_finishes_its_task_at_a_restart_and_at_shutdown(app, tmp_path, script):
     (tmp_path / "tasks.py").write_text(CELERY_TASKS)
     python = "env", f"PYTHONPATH={patching_libraries()}:{tmp_path}", sys.executable
     worker = *python, "-m", "celery", "--quiet", "--app=tasks", "worker", "--concurrency=1"
-    process = app.start("--restart", command=worker)
+    process = app.start("--restart", command=("bash", "-c", script, "bash", *worker))
     assert line_of(process) == "started 1"
     app.put("value", "2")
     assert "finished" in read_until(process.stdout.fileno(), "started 2")
-    process.terminate()
-    assert b"finished" in process.communicate(timeout=60)[0]
+    if "EXIT" not in script:  # That script passes no shutdown on.
+        process.terminate()
+        assert b"finished" in process.communicate(timeout=60)[0]
 
 
 def test_sigterm_during_a_restart_starts_no_new_command(app):

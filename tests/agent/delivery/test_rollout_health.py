@@ -9,7 +9,7 @@ import pytest
 
 from anchor.agent.delivery.rollout.fleet import Turn, read_attempts, read_hosts
 from anchor.client.core.lock_queue import limit_key
-from tests.agent.delivery.fleets import SERVER, Fleet
+from tests.agent.delivery.fleets import DRAINING, SERVER, Fleet
 from tests.cli.processes import run
 from tests.cluster.processes import running_cluster
 from tests.released.versions import VERSION_0_8, sources_of
@@ -115,6 +115,22 @@ def test_the_rollout_waits_for_a_host_that_was_killed_with_its_server(fleet, is_
     expect_pause(fleet, f"waits for {first.host}, because it was killed")
     assert set(fleet.reached("two")) == {"first"}
     assert fleet.rollout("--retry", "--wait=50s")[0] == 0
+
+
+@pytest.mark.parametrize("draining", ["one", "two"], ids=["old server", "new server"])
+def test_a_host_that_is_stopped_in_its_turn_leaves_before_its_server_has_drained(fleet, draining):
+    fleet.start("first", options=[TRIAL, "--grace=10m", "--check=test $V = one"], server=DRAINING)
+    fleet.expect("current")
+    if draining == "two":
+        fleet.put("two")
+        fleet.expect_starts("two", "first")
+    (fleet.directory / "drain").touch()
+    if draining == "one":
+        fleet.put("two")
+        fleet.expect_starts("draining", "first")
+    fleet.hosts["first"].terminate()
+    fleet.expect()
+    assert (fleet.hosts["first"].poll(), read_attempts(fleet.client, fleet.root)) == (None, [])
 
 
 def test_the_rollout_does_not_wait_for_a_host_that_was_stopped(fleet):

@@ -194,10 +194,11 @@ def _supervise(
         reconciler.start(supervisor.finish)
         supervisor.wait()
         reconciler.handle_crash()
-        if supervisor.run is None:
-            return shell_exit_code(-supervisor.stop_signal)
-        supervisor.run.wait()
-        return shell_exit_code(supervisor.run.exit_code)
+    # The rollout already knows of the clean stop, because a kill may come while the server drains.
+    if supervisor.run is None:
+        return shell_exit_code(-supervisor.stop_signal)
+    supervisor.run.wait()
+    return shell_exit_code(supervisor.run.exit_code)
 
 
 def _names(text: str) -> tuple[str, ...]:
