@@ -39,7 +39,7 @@ class Role(NamedTuple):
     is_server: bool = False
     """It gets our terminal, signals its workers itself, and may survive SIGHUP and SIGQUIT."""
     enforces_grace: bool = False
-    """It is killed if it outlasts a stop signal by its grace period."""
+    """It is killed if it outlasts a stop signal by its grace period, and each kill is logged."""
 
 
 JOB = Role()  # cron and watch
@@ -106,7 +106,7 @@ class Supervisor:
                     f"{command.name} {describe_exit(run.exit_code)}, so what it left in the "
                     f"background is stopped: {run.leftovers}{advice}"
                 )
-            if run.killed:
+            if run.killed and role.enforces_grace:
                 self._reporter.warning(f"sent SIGKILL to what did not stop in time: {run.killed}")
             on_exit(run)
 
