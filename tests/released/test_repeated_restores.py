@@ -1,5 +1,6 @@
 """The users of a restored archive that the last release or this version has written."""
 
+import json
 from contextlib import closing, contextmanager
 
 import pytest
@@ -10,7 +11,7 @@ from anchor.storage import DataDirectory
 from tests.cluster.backups.support import await_archived, put
 from tests.cluster.harness.secure import new_token
 from tests.cluster.processes import NodeProcess
-from tests.released.running import require_sources, run_snapshot
+from tests.released.running import require_sources, run_snapshot, run_subcommand
 from tests.released.versions import VERSION_0_9
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
@@ -62,6 +63,9 @@ def test_the_archives_end_has_its_own_users_after_an_old_file_was_tried(site, tm
         run_snapshot(site.sources, "save", monday, f"--endpoints={node.url}")
         assert node.request("DELETE", "/users/leaked")[0] < 300
         new_token(node, "app", "app/")
+    shown = run_subcommand(None, "recover", "--show", f"--dir={node.directory}").stdout.decode()
+    (report,) = json.loads(run_snapshot(None, "info", site.archive, "--json"))["clusters"]
+    assert f"ends at revision {report['periods'][-1]['to_revision']}." in shown
     assert site.restore("tried", monday, sources=site.sources) == {"leaked"}
     with site.running("tried") as node:
         new_token(node, "operator", "app/")

@@ -224,13 +224,13 @@ def _describe(
             printable(f"{identity.node_id} of cluster {identity.cluster_id}, in {state.path}"),
             "",
             table(
-                ("LAST TERM", "LAST INDEX", "COMMITTED", "CURRENT TERM", "REVISION"),
-                [(state.last_term, state.last_index, committed, state.term, revision)],
+                ("LAST TERM", "LAST INDEX", "COMMITTED", "CURRENT TERM"),
+                [(state.last_term, state.last_index, committed, state.term)],
             ),
             table(("MEMBER", "ADDRESS", "PART", ""), members).rstrip(),
             *(() if witness is None else ("", _wrap(witness.describe(can_start=can_start)))),
             *(("", _wrap(warning)) if (warning := _divergence_warning(state)) else ()),
-            *(("", _wrap(advice)) if (advice := _restore_advice(state)) else ()),
+            *(("", _wrap(advice)) if (advice := _restore_advice(state, revision)) else ()),
             *(() if entry is None else ("", _wrap(entry.advice()))),
         )
     )
@@ -244,7 +244,7 @@ def _divergence_warning(state: Survivor) -> str:
     return f"The data may be WRONG: {divergence}. {advice}; see 'help troubleshooting'."
 
 
-def _restore_advice(state: Survivor) -> str:
+def _restore_advice(state: Survivor, revision: int | None) -> str:
     """Offer the archive, which may have the writes that only the lost nodes had."""
     from anchor.backup.scheduled.location_memory import read_known_location  # noqa: PLC0415 - slow
 
@@ -252,10 +252,10 @@ def _restore_advice(state: Survivor) -> str:
     if not any("@" in name for name in remembered.newest_backups.names):
         return ""
     location = printable(remembered.address, 1000)
+    own = "" if revision is None else f"This node's data ends at revision {revision}. "
     return (
-        f"The cluster has continuous backup. Check 'snapshot info {location}' first: if its "
-        "last TO REVISION is above this node's REVISION, it has later writes. "
-        f"'snapshot restore {location}' keeps them, and a recovery does not."
+        f"{own}The cluster has continuous backup. Check 'snapshot info {location}' first: if it "
+        f"has later writes, 'snapshot restore {location}' keeps them, and a recovery does not."
     )
 
 
