@@ -348,7 +348,7 @@ def fill_context(context: Path, standalone: "Path | None") -> None:
     if standalone:
         move_into_place(standalone, context / FILE.name)
         return
-    with tarfile.open(context / "source.tar", "w") as source:
+    with tarfile.open(context / "source.tar", "w", dereference=True) as source:
         for name in ("build_zipapp.py", ".build", "anchor"):
             source.add(ROOT / name, name, filter=lambda e: None if "__pycache__" in e.name else e)
 

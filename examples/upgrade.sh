@@ -3,7 +3,7 @@
 # ready again (/readyz). It stops at the first host that does not become ready. To downgrade, run it
 # with the older file.
 #
-#   examples/upgrade.sh ./anchor.pyz host1 host2 host3
+#   bash upgrade.sh ./anchor.pyz host1 host2 host3
 #
 # The file must also run on this machine, where it checks the nodes. The script assumes a service
 # created by `anchor.pyz install`, and an ssh user who may use sudo. Environment variables override

@@ -45,7 +45,7 @@ def run(*command: str | Path) -> None:
 def copy_checkout(destination: Path) -> None:
     """Copy the project's files, including uncommitted changes."""
     unwanted = shutil.ignore_patterns("__pycache__", "*.pyz", ".git", ".cache", ".*_cache", "data")
-    shutil.copytree(ROOT, destination, ignore=unwanted)
+    shutil.copytree(ROOT, destination, symlinks=True, ignore=unwanted)
 
 
 def serve(*program: str | Path, directory: Path, cwd: Path | None = None) -> None:

@@ -110,7 +110,7 @@ def copy_context(context: Path, ignored: Path, target: Path) -> None:
         (target / name).parent.mkdir(parents=True, exist_ok=True)
         if (context / name).is_dir():
             unwanted = shutil.ignore_patterns("__pycache__")
-            shutil.copytree(context / name, target / name, ignore=unwanted)
+            shutil.copytree(context / name, target / name, symlinks=True, ignore=unwanted)
         elif (context / name).exists():
             shutil.copy(context / name, target / name)
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import sys
+import tarfile
 import zipfile
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,6 +14,7 @@ import pytest
 
 import build_zipapp
 from anchor import console
+from anchor.cli.commands.installation import example
 from anchor.cli.usage import manual
 from tests.packaging.built_file import MAX_SIZE_BYTES, PYTHON, ROOT, build
 from tests.packaging.dockerfile import copy_context
@@ -33,6 +36,18 @@ def test_the_file_is_small_and_executable(pyz: Path) -> None:
     assert pyz.stat().st_mode & 0o111 == 0o111
     with pyz.open("rb") as file:
         assert file.readline() == b"#!/usr/bin/env -S python3 -I -S\n"
+
+
+def test_the_file_prints_the_examples(pyz: Path, bare_environment: dict[str, str]) -> None:
+    for name, file in example.FILES.items():
+        printed = subprocess.check_output([pyz, "example", name], cwd="/", env=bare_environment)
+        assert printed == (ROOT / "examples" / file).read_bytes()
+
+
+def test_the_source_for_docker_has_no_dangling_links(tmp_path: Path) -> None:
+    build_zipapp.fill_context(tmp_path, None)
+    with tarfile.open(tmp_path / "source.tar") as source:
+        assert source.getmember("anchor/examples/alerts.yml").isfile()
 
 
 def test_an_unwritable_output_is_rejected_before_building(

@@ -180,6 +180,7 @@ def test_both_distributions_work_with_the_oldest_dependencies(tmp_path, s3):
     assert LOWER_BOUNDS.items() <= new.installed().items()
 
     new.shell("anchor help backups")  # the manual is installed, too
+    assert new.shell("anchor example alerts") == (ROOT / "examples/alerts.yml").read_text()
     assert "anchor_cluster" in new.shell("python3 -m pytest -q --fixtures tools/py.py")
     check_secure_cluster(new)
     back_up_to_s3(new.directory / "venv/bin/anchor", s3=s3, directory=tmp_path)

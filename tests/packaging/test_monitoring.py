@@ -6,22 +6,21 @@ import json
 import re
 import shlex
 import subprocess
-import textwrap
 import urllib.request
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode
 
 import pytest
-import yaml
 from prometheus_client import ProcessCollector
 
 from anchor.node.monitoring.metric_definitions import SECTIONS
 from tests.agent.discovery.programs import new_address, running
 from tests.cli.processes import COMMAND, environment
-from tests.cluster import forking
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.cluster.processes import RESPONSE_SECONDS
 from tests.packaging.built_file import ROOT
+from tests.past.document import DOCUMENTS, commands_in
 from tests.security.pki import create_pki
 from tests.support.programs.debian import require_packages
 from tests.support.programs.prometheus import promtool
@@ -96,34 +95,29 @@ def test_alerts_fire_as_expected() -> None:
     run_promtool("test", "rules", ROOT / "tests/packaging/alerts.yml")
 
 
-def series_names(address: str) -> set[str]:
-    """Return the names of the series that Prometheus has stored."""
-    url = f"http://{address}/api/v1/label/__name__/values"
+def values(address: str, query: str) -> list[dict[str, str]]:
+    """Return the labels of each series that Prometheus finds for a query."""
+    url = f"http://{address}/api/v1/query?{urlencode({'query': query})}"
     with suppress(OSError), urllib.request.urlopen(url, timeout=RESPONSE_SECONDS) as response:
-        return set(json.load(response)["data"])
-    return set()
+        return [each["metric"] for each in json.load(response)["data"]["result"]]
+    return []
 
 
 @pytest.mark.extended
-def test_prometheus_scrapes_a_secure_node_as_the_comment_describes(tmp_path: Path) -> None:
+def test_prometheus_scrapes_a_secure_node_as_the_manual_describes(tmp_path: Path) -> None:
     program = require_packages("trixie", "prometheus") / "usr/bin/prometheus"
-    blocks = re.findall(r"(?:^#   .*\n)+", ALERTS.read_text(), re.MULTILINE)
-    scrape, command = (textwrap.dedent(block.replace("#", "")) for block in blocks)
-    _, *arguments, _, token_file = shlex.split(command.replace("\\\n", ""))
+    page = commands_in(DOCUMENTS["monitoring"])
+    script = "\n".join(each.text for each in page if each.heading == "Collecting metrics")
     pki, address = create_pki(tmp_path / "pki", "node1"), new_address()
     with running_secure_cluster(pki, 1) as cluster:
-        target = f"127.0.0.1:{cluster.nodes[0].http_port}"
-        arguments += [f"--endpoints=https://{target}", "--ca=ca.crt", "--token-file=admin.token"]
-        created = forking.run(
-            [*COMMAND, *arguments], cwd=pki, env=environment(), stdout=subprocess.PIPE, check=True
-        )
-        (pki / token_file).write_bytes(created.stdout)
-        settings = yaml.safe_load(scrape)
-        settings["scrape_configs"][0]["static_configs"] = [{"targets": [target]}]
-        (pki / "prometheus.yml").write_text(json.dumps(settings))
-        flags = "--config.file=prometheus.yml", "--storage.tsdb.path=metrics"
-        with running([program, *flags, f"--web.listen-address={address}"], pki):
-            eventually("a scrape", lambda: "anchor_server_has_leader" in series_names(address))
+        script = re.sub(r"host1:\S+", f"127.0.0.1:{cluster.nodes[0].http_port}", script)
+        script = script.replace("./anchor.pyz", shlex.join(COMMAND))
+        admin = environment() | {"ANCHOR_CA": "ca.crt", "ANCHOR_TOKEN_FILE": "admin.token"}
+        subprocess.run(["sh", "-ec", script], cwd=pki, env=admin, check=True)
+        run_promtool("check", "config", pki / "prometheus.yml")
+        flags = f"--config.file={pki}/prometheus.yml", f"--web.listen-address={address}"
+        with running([program, *flags], tmp_path):
+            eventually("a scrape", lambda: values(address, "anchor_server_has_leader"))
 
 
 def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:

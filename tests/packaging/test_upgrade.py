@@ -138,7 +138,7 @@ def test_nothing_is_changed_if_a_host_is_not_ready(tmp_path: Path, pyz: Path) ->
     """Without any host, the script prints its usage."""
     environment = os.environ | {"AT": f"HOST:{free_ports(1)[0]}", "PATH": f"{tmp_path}:/usr/bin"}
     for words, code, message in (
-        ((pyz,), 2, "examples/upgrade.sh ./anchor.pyz host1 host2 host3"),
+        ((pyz,), 2, "bash upgrade.sh ./anchor.pyz host1 host2 host3"),
         ((pyz, "127.0.0.1"), 1, "Nothing was changed"),
     ):
         done = subprocess.run(

@@ -163,6 +163,7 @@ def test_monitoring(page, shell, past):
     assert "node1" in bundle
     assert "from-etcd" not in bundle
     assert past.nodes[0].token not in bundle
+    page.omit("Collecting metrics")  # tests/packaging/test_monitoring.py runs them
 
 
 def test_witness(page, shell, past, admin):

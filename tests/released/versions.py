@@ -64,7 +64,8 @@ def sources_of(commit: str) -> Path:
         full_hash = _git("rev-parse", "--verify", f"{commit}^{{commit}}").decode().strip()
         directory = CACHE / f"anchor-{full_hash[:12]}"
         if not directory.exists():
-            _unpack(_git("archive", "--format=tar", full_hash, "anchor"), directory)
+            paths = "anchor", "examples"  # the package has symbolic links to examples
+            _unpack(_git("archive", "--format=tar", full_hash, *paths), directory)
     except (FileNotFoundError, subprocess.CalledProcessError) as error:
         reason = getattr(error, "stderr", b"").decode(errors="replace").strip() or str(error)
         raise NoHistoryError(

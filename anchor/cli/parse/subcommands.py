@@ -154,6 +154,8 @@ TASKS = {
               is_local=True),
         Entry("installation.uninstall", "uninstall", "remove the service and keep its data",
               is_local=True),
+        Entry("installation.example", "example alerts|prometheus|grafana|upgrade",
+              "print a file for monitoring or upgrading"),
         Entry("installation.completion", "completion bash|zsh|fish",
               "print a shell completion script", is_local=True),
     ),
@@ -219,6 +221,8 @@ class Subcommand(NamedTuple):
     switches: tuple[Option, ...] = ()
     check: Callable[[CommandLine], Iterable[str]] = lambda _: ()
     """Yields the usage errors that the other fields cannot express."""
+    choices: tuple[str, ...] = ()
+    """The operands that completion offers."""
     is_read: bool = False
     """Whether it takes ``--consistency``."""
     has_prefix: bool = False
@@ -293,6 +297,7 @@ def syntax_of(name: str) -> Syntax:
         (*subcommand.options, *connection_options(subcommand), CONFIG_OPTION),
         (*subcommand.switches, JSON_SWITCH) if entry.has_json else subcommand.switches,
         entry.summary,
+        subcommand.choices,
         takes_path="FILE" in entry.synopsis,
     )
 

@@ -1,20 +1,5 @@
-# Prometheus alert rules for anchor. Add this file to `rule_files`, and the nodes' HTTP addresses to a
-# scrape job. The rules assume that the job is named "anchor":
-#
-#   scrape_configs:
-#     - job_name: anchor
-#       scrape_interval: 5s
-#       scheme: https
-#       tls_config: {ca_file: ca.crt}
-#       authorization: {credentials_file: anchor.token}
-#       static_configs:
-#         - targets: [host1:8001, host2:8001, host3:8001]
-#
-# For nodes without --secure, omit `scheme`, `tls_config` and `authorization`. Otherwise, put the
-# cluster's ca.crt beside prometheus.yml, and create the token there:
-#
-#   anchor.pyz token new monitoring --state --read services/ \
-#     --read instance-states/services/ --read rollouts/ > anchor.token
+# Prometheus alert rules for anchor. They assume that the scrape job is named "anchor", as it is in
+# the configuration that `anchor.pyz example prometheus` prints.
 #
 # critical: clients cannot write, or will not be able to after one more failure.
 # warning: can wait until working hours.
