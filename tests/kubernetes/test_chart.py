@@ -470,12 +470,9 @@ def test_the_job_learns_in_which_order_the_pods_restart(version: str, order: str
     assert job["spec"]["template"]["spec"]["containers"][0]["args"][-2] == order
 
 
-def test_argo_cd_gets_distinct_jobs_and_ignores_that_of_a_rollback() -> None:
-    """It passes the cluster's kinds to ``helm template``."""
-    upgrade, rollback = (job["metadata"] for job in templated_jobs("--api-versions=batch/v1/Job"))
-    assert upgrade["name"] != rollback["name"]
-    assert rollback["annotations"]["helm.sh/hook"] == "pre-rollback,post-rollback"
-    assert "argocd.argoproj.io/hook" not in rollback["annotations"]
+def test_helm_template_prints_the_same_jobs_if_it_knows_the_kinds_of_the_cluster() -> None:
+    """Argo CD passes the kinds, and ``--validate`` fetches them."""
+    assert templated_jobs("--api-versions=batch/v1/Job,apps/v1/StatefulSet") == templated_jobs()
 
 
 def test_jobs_that_differ_have_different_names(rendered: dict[str, Release]) -> None:

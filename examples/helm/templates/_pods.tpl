@@ -104,9 +104,12 @@ other pods that it selects, so the job then omits the shared labels, unless the 
 {{- toJson $members.spec.template | sha256sum | trunc 16 }}
 {{- end }}
 
-{{/* Empty under a plain `helm template`, which knows API versions but no kinds. Needs no permission. */}}
+{{/*
+Empty under `helm template`, where a lookup returns not even an empty list. It lists StatefulSets,
+because every user who installs the chart has access to those.
+*/}}
 {{- define "anchor.hasCluster" -}}
-{{- if .Capabilities.APIVersions.Has "batch/v1/Job" }}true{{ end }}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end }}
 {{- end }}
 
 {{/*

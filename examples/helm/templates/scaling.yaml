@@ -3,18 +3,15 @@ The members are pods 0 to replicas-1; files/members.py describes how. Nothing he
 previous release, because a rollback reuses the hooks that were rendered for its target.
 
 Upgrades and rollbacks have a job each. Helm gets both under one name, so each run deletes what an
-interrupted one has left running. Argo CD, which renders every sync as an install and ignores the
-hooks of a rollback, needs distinct names. Helm never runs the upgrade job of an install.
+interrupted one has left running. `helm template`, which Argo CD uses too, has no rollbacks.
 */}}
 {{- $upgrade := include "anchor.membersJob" (dict "action" "upgrade" "context" .) }}
-{{- if and .Release.IsUpgrade (include "anchor.hasCluster" .) }}
-{{- $upgrade }}
-{{- else }}
-{{- include "anchor.uniqueJob" $upgrade }}
-{{- end }}
 {{- if include "anchor.hasCluster" . }}
+{{- $upgrade }}
 ---
 {{- include "anchor.membersJob" (dict "action" "rollback" "context" .) }}
+{{- else }}
+{{- include "anchor.uniqueJob" $upgrade }}
 {{- end }}
 
 {{- define "anchor.membersJob" }}
