@@ -88,6 +88,10 @@ class Process:
         """Return the first step to TLS, given the directory of all nodes' certificates."""
         return self.restart({"secure": f"{certificates}/{self._id}", "secure-mode": "permissive"})
 
+    def renewal_advice(self, _certificate: str) -> str:
+        """Return the clause that says how a renewed certificate file reaches this member."""
+        return "Copy a new one there"
+
     def start_advice(self, member_id: str) -> str:
         """Return the sentence that introduces ``start``."""
         return f"If {member_id} is not running, start it on its host"
@@ -210,6 +214,11 @@ class Service(Process):
 
     def move_data(self) -> str:
         return f"sudo systemctl stop anchor && sudo {super().move_data()}"
+
+    def renewal_advice(self, certificate: str) -> str:
+        if str(PurePosixPath(certificate).parent) != self._options.get("secure"):
+            return super().renewal_advice(certificate)  # ``install`` copies only that directory
+        return f"Install a new one on that host with '{_SERVICE} --secure DIR'"
 
     def start(self, _member_id: str) -> str:
         return self.restart()

@@ -140,13 +140,14 @@ class CertificateAuthority:
         common_name = user.encode()[:64].decode(errors="ignore")  # the limit of RFC 5280
         return self._issue(common_name, names, _USER_PURPOSES, now)
 
-    def renew(self, old: x509.Certificate) -> KeyPair:
-        """Issue a certificate with the same names and purposes, and a new key."""
+    def renew(self, old: x509.Certificate, hosts: Iterable[str] = ()) -> KeyPair:
+        """Issue a certificate with the same names and purposes, more hosts, and a new key."""
         subjects = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         purposes = old.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         name = str(old.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
         kept = [each for each in subjects if not str(each.value).startswith(ISSUED_URI)]
-        return self._issue(name, kept, list(purposes), None)
+        all_names = dict.fromkeys((*kept, *map(_host_name, hosts)))
+        return self._issue(name, list(all_names), list(purposes), None)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
         """Return the key identifier from the CA's certificate, which another tool may have made."""
@@ -190,10 +191,12 @@ class CertificateAuthority:
         return _pair(builder.sign(self._key, hashes.SHA256()), key)
 
 
-def renew_certificate(ca: CertificateAuthority, certificate: bytes) -> KeyPair:
+def renew_certificate(
+    ca: CertificateAuthority, certificate: bytes, hosts: Iterable[str] = ()
+) -> KeyPair:
     """Return a replacement for a PEM certificate; raises ValueError if it is not like ours."""
     try:
-        return ca.renew(x509.load_pem_x509_certificate(certificate))
+        return ca.renew(x509.load_pem_x509_certificate(certificate), hosts)
     except (*DECODING_ERRORS, x509.ExtensionNotFound, IndexError) as error:
         raise ValueError(str(error)) from None
 

@@ -1,6 +1,6 @@
 """The directory that ``secure new`` creates: a CA, and one subdirectory to copy to each node.
 
-Only renewal overwrites existing files. Each new directory appears atomically.
+Only a renewal or a new host name overwrites existing files. Each new directory appears atomically.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import tempfile
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography import x509
 
@@ -34,6 +34,13 @@ ANY_NODE_DIRECTORY = "any-node"
 Contents = dict[str, bytes]
 
 
+class Issued(NamedTuple):
+    """The subdirectories that are new, and those whose certificate was replaced."""
+
+    created: list[Path]
+    renewed: list[Path]
+
+
 class PkiError(Exception):
     """The operation failed. The message gives the reason and a hint."""
 
@@ -45,7 +52,7 @@ def create(directory: Path, nodes: Mapping[str, Iterable[str]]) -> list[Path]:
     ca = CertificateAuthority.new()
     ca_files = {names.CA_FILE: ca.pair.certificate, names.CA_KEY_FILE: ca.pair.key}
     _create_atomically(directory, ca_files | _new_admin_files())
-    return add(directory, nodes)
+    return add(directory, nodes).created
 
 
 def _new_admin_files() -> Contents:
@@ -58,14 +65,16 @@ def _new_admin_files() -> Contents:
     }
 
 
-def add(
-    directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str] = ()
-) -> list[Path]:
-    """Create directories for more nodes and users, and return their paths."""
+def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str] = ()) -> Issued:
+    """Create directories for more nodes and users. An existing node gains the new hosts."""
     ca = _load_ca(directory)
     new_files: dict[Path, Contents] = {}
+    renewed: dict[Path, KeyPair] = {}
     for node_id, hosts in nodes.items():
         subdirectory = directory / (ANY_NODE_DIRECTORY if node_id == names.ANY_NODE else node_id)
+        if (old := subdirectory / names.NODE_FILES[0]).exists():
+            renewed[subdirectory] = _with_more_hosts(ca, old, hosts)
+            continue
         new_files[subdirectory] = _certificate_files(
             ca, ca.for_node(node_id, hosts), names.NODE_FILES
         )
@@ -82,29 +91,54 @@ def add(
             raise PkiError(f"{subdirectory} already exists; renew it with secure renew {directory}")
     for subdirectory, contents in new_files.items():
         _create_atomically(subdirectory, contents)
-    return list(new_files)
+    for subdirectory, pair in renewed.items():
+        _replace_pair(subdirectory, pair, names.NODE_FILES)
+    return Issued(list(new_files), list(renewed))
+
+
+def _with_more_hosts(ca: CertificateAuthority, old: Path, hosts: Iterable[str]) -> KeyPair:
+    pair = _renewed(ca, old, hosts)
+    if _alternative_names(pair.certificate) == _alternative_names(old.read_bytes()):
+        raise PkiError(
+            f"{old.parent} already exists, and has these names; "
+            f"renew it with secure renew {old.parent.parent}"
+        )
+    return pair
+
+
+def _alternative_names(certificate: bytes) -> set[x509.GeneralName]:
+    extensions = x509.load_pem_x509_certificate(certificate).extensions
+    return set(extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
 
 
 def renew(directory: Path) -> list[Path]:
     """Replace the certificate and key in every subdirectory, keeping the names."""
     ca = _load_ca(directory)
     updated = []
-    for certificate_name, key_name in (names.NODE_FILES, names.USER_FILES):
-        for old in sorted(directory.glob(f"*/{certificate_name}")):
-            try:
-                pair = renew_certificate(ca, old.read_bytes())
-            except ValueError as error:
-                message = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
-                raise PkiError(message) from None
-            # The key first. A node that reloads now finds a mismatch and tries again later.
-            _replace(old.parent / key_name, pair.key)
-            _replace(old, pair.certificate)
+    for files in (names.NODE_FILES, names.USER_FILES):
+        for old in sorted(directory.glob(f"*/{files[0]}")):
+            _replace_pair(old.parent, _renewed(ca, old), files)
             updated.append(old.parent)
     if not updated:
         raise PkiError(
             f"{directory} has no subdirectory with a certificate; create one with secure add"
         )
     return updated
+
+
+def _renewed(ca: CertificateAuthority, old: Path, hosts: Iterable[str] = ()) -> KeyPair:
+    try:
+        return renew_certificate(ca, old.read_bytes(), hosts)
+    except ValueError as error:
+        message = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
+        raise PkiError(message) from None
+
+
+def _replace_pair(directory: Path, pair: KeyPair, files: tuple[str, str]) -> None:
+    """Write the key first. A node that reloads in between finds a mismatch and tries again."""
+    certificate_name, key_name = files
+    _replace(directory / key_name, pair.key)
+    _replace(directory / certificate_name, pair.certificate)
 
 
 def replace_administrator(directory: Path) -> list[Path]:

@@ -73,7 +73,8 @@ def check_certificates(cluster: Cluster) -> list[Finding]:
             advice = "Rotate the CA as 'help security' describes. To create the new one, run"
             command = _new_certificates(cluster, f"{_CERTIFICATES}-new")
         else:
-            advice = "Copy a new one there, which needs no restart. If it is from 'secure new', run"
+            renewal = deployment_of(cluster, member_id).renewal_advice(certificate["file"])
+            advice = f"{renewal}, which needs no restart. If it is from 'secure new', run"
             command = deployment_of(cluster).subcommand(
                 "secure", "renew", _ca_directory(cluster) or _CERTIFICATES
             )

@@ -83,6 +83,27 @@ def test_add_issues_certificates_and_renew_replaces_them_but_not_the_ca(tmp_path
     }  # fmt: skip
 
 
+def test_add_gives_an_existing_node_more_names(tmp_path: Path) -> None:
+    run("secure", "new", "s", "--node=a=10.0.0.1", "--node=b=10.0.0.2", cwd=tmp_path)
+    before = contents(tmp_path)
+    added = run("secure", "add", "s", "--node=a=a.example,10.0.0.1", "--user=bob", cwd=tmp_path)
+    assert added.stdout.startswith(b"Created ./s/user-bob.\nCopy the certificate and key to the")
+    assert b"Added the names to ./s/a.\n" in added.stdout
+    assert b"  sudo anchor.pyz install --secure DIR\n" in added.stdout
+    after = contents(tmp_path)
+    assert {name for name in before if before[name] != after[name]} == {
+        "s/a/node.crt", "s/a/node.key",
+    }  # fmt: skip
+    extensions = x509.load_pem_x509_certificate(after["s/a/node.crt"]).extensions
+    names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert [str(each.value) for each in names] == [
+        "urn:anchor:node:a", "localhost", "127.0.0.1", "::1", "10.0.0.1", "a.example",
+    ]  # fmt: skip
+    rejected = run("secure", "add", "s", "--node=b=b.example", "--user=bob", cwd=tmp_path)
+    assert rejected.returncode == 1
+    assert contents(tmp_path) == after
+
+
 def test_admin_replaces_the_token_in_the_whole_directory_or_one_node_directory(
     tmp_path: Path,
 ) -> None:
@@ -165,7 +186,8 @@ def test_token_flag_is_rejected_without_echoing_its_value(tmp_path: Path) -> Non
         ("new s --node a=", "--node a=: expected ID=HOST, such as node1=10.0.0.1"),
         ("new s --node a=1.2.3.4:5", "a certificate is valid for all ports; remove the port"),
         ("new s --node a=b --user c", "--user: applies only to secure add"),
-        ("renew s --node a=b", "applies to the whole directory"),
+        ("renew s --node a=b", "to add a name to a node's certificate, run secure add"),
+        ("renew s --user a", "applies to the whole directory; remove the flags"),
     ],
 )
 def test_usage_errors_create_nothing(tmp_path: Path, arguments: str, message: str) -> None:

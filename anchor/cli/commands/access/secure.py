@@ -25,6 +25,7 @@ from anchor.security.names import (
     ANY_NODE,
     CA_FILE,
     CA_KEY_FILE,
+    NODE_FILES,
     linked_directory,
     set_default_directory,
 )
@@ -53,6 +54,12 @@ _ACTIONS = {
 }
 _ACTIONS_WITHOUT_FLAGS = ("renew", "admin")
 
+_AFTER_RENEWAL = """\
+Copy each directory to its machine, over the old one. A node from 'install' has
+its own copy of the files, so also run this on its machine:
+  sudo anchor.pyz install --secure DIR
+Running nodes load the new files within 5 s, without a restart."""
+
 
 @dataclass(frozen=True, slots=True)
 class RunSecure(LocalPlan):
@@ -69,15 +76,17 @@ def run(plan: RunSecure) -> int:
     from anchor.security import pki_directory  # noqa: PLC0415 - loads cryptography
 
     directory = plan.directory
+    created: list[Path] = []
+    renewed: list[Path] = []
     try:
         if plan.action == "new":
-            paths = pki_directory.create(directory, plan.nodes)
+            created = pki_directory.create(directory, plan.nodes)
         elif plan.action == "add":
-            paths = pki_directory.add(directory, plan.nodes, plan.users)
+            created, renewed = pki_directory.add(directory, plan.nodes, plan.users)
         elif plan.action == "renew":
-            paths = pki_directory.renew(directory)
+            renewed = pki_directory.renew(directory)
         else:
-            paths = pki_directory.replace_administrator(directory)
+            pki_directory.replace_administrator(directory)
         warning = (
             pki_directory.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
         )
@@ -86,11 +95,13 @@ def run(plan: RunSecure) -> int:
     except OSError as error:
         reason = f"{error.filename or directory}: {error.strerror or error}"
         return fail(f"secure {plan.action}", reason, ERROR)
-    action = "Renewed" if plan.action == "renew" else "Created"
     if plan.action == "admin":
         print(_admin_token_message(directory), flush=True)
-    else:
-        print(f"{action} {', '.join(map(_display_path, paths))}.\n{_next_steps(plan)}", flush=True)
+    if created:
+        print(f"Created {_display_paths(created)}.\n{_next_steps(plan, created)}", flush=True)
+    if renewed:
+        outcome = "Renewed" if plan.action == "renew" else "Added the names to"
+        print(f"{outcome} {_display_paths(renewed)}.\n{_AFTER_RENEWAL}", flush=True)
     if warning:
         print_note(warning)
     return OK
@@ -116,10 +127,8 @@ def _admin_token_message(directory: Path) -> str:
     return "\n".join(lines)
 
 
-def _next_steps(plan: RunSecure) -> str:
-    if plan.action == "renew":
-        return "Copy the files to their machines. Running nodes reload them automatically."
-    if not plan.nodes:
+def _next_steps(plan: RunSecure, created: Sequence[Path]) -> str:
+    if not any((path / NODE_FILES[0]).exists() for path in created):
         return (
             "Copy the certificate and key to the client. Then grant the user permissions:\n"
             f"  anchor.pyz user grant {shlex.quote(plan.users[0])} --read PREFIX"
@@ -160,6 +169,10 @@ def _read_ca(directory: Path) -> bytes:
     return (directory / CA_FILE).read_bytes()
 
 
+def _display_paths(paths: Sequence[Path]) -> str:
+    return ", ".join(map(_display_path, paths))
+
+
 def _display_path(path: Path) -> str:
     with contextlib.suppress(OSError, ValueError):
         return f"./{path.absolute().relative_to(Path.cwd())}"
@@ -178,6 +191,11 @@ def _parse(line: CommandLine) -> Plan:
     if action not in _ACTIONS:
         problem = f"unknown action {printable(action, 60)}" if action else "missing action"
         problems[:] = [f"secure: {problem}; use new, add, renew or admin"]
+    elif action == "renew" and nodes:
+        problems.append(
+            "secure renew: applies to the whole directory; to add a name to a node's certificate, "
+            "run secure add with these flags"
+        )
     elif action in _ACTIONS_WITHOUT_FLAGS and flags.options:
         problems.append(f"secure {action}: applies to the whole directory; remove the flags")
     elif action == "new" and users:
@@ -204,8 +222,9 @@ def _directory_operand(operands: Sequence[str], action: str, problems: list[str]
 
 _FILES_HELP = """\
 DIR gets one subdirectory per node. Copy it to the node's machine and start the
-node with --secure SUBDIRECTORY. Certificates are also valid for localhost. Only
-renew overwrites existing certificates; running nodes reload them automatically.
+node with --secure SUBDIRECTORY. Certificates are also valid for localhost. For
+a node that exists, add keeps the certificate's names and adds the new ones.
+Nodes reload changed files; an installed node gets them from install --secure.
 Clients need ca.crt. admin.token is the administrator's token. ca.key signs new
 certificates: do not store it on any node."""
 
@@ -225,8 +244,11 @@ _HELP = {
     ),
     "add": Help(
         "secure add DIR",
-        "issue certificates for more nodes or users",
-        examples=("anchor.pyz secure add ./secure --node node4=host4",),
+        "issue certificates for more nodes or users, or add names to a node's",
+        examples=(
+            "anchor.pyz secure add ./secure --node node4=host4,10.0.0.4",
+            "anchor.pyz secure add ./secure --node node1=anchor.example.com",
+        ),
         page="security",
         details=_FILES_HELP,
         flags=SECURE_OPTIONS,

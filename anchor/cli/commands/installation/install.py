@@ -401,8 +401,9 @@ Pass any options that you would start the node with ('help flags'). install:
 Data is stored in /var/lib/anchor/data unless you pass --dir.
 
 Run install again to change options, to upgrade to another version of this file,
-or to replace the certificates. Options that you omit keep their values. If a
-running node does not start again, install puts the previous files back.""",
+or to replace the certificates, which needs no restart. Options that you omit
+keep their values. If a running node does not start again, install puts the
+previous files back.""",
     flags=[*map(node_option, ("id", "host", "advertise", "peers", "bootstrap-expect", "secure"))],
 )
 
