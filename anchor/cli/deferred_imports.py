@@ -36,6 +36,7 @@ _TABLE = {
     ".cli.commands.configure.options":
         "hashlib .conventions.rollouts .agent.delivery.rollout.fleet .agent.delivery.rollout.host "
         ".agent.delivery.survivor",
+    ".cli.commands.dispatch": ".cli.remote.installed_node",
     ".cli.commands.read_write.keys":
         "shlex .api.http.key_json .cli.remote.routes .cli.remote.shell_commands .client.entries "
         ".cli.remote.secret_lines .cli.remote.secrets",

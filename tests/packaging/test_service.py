@@ -482,6 +482,36 @@ def test_install_checks_that_the_service_can_read_other_tls_files(
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("flags", ["--host=127.0.0.2", "--host=0.0.0.0 --advertise=127.0.0.2"])
+def test_a_secure_node_is_found_and_gets_new_certificates_without_a_restart(
+    machine: Machine, pyz: Path, flags: str
+) -> None:
+    """The certificates come from another machine, so this one has no default credentials."""
+    run(machine, "rm", "-rf", "/srv/pki", "/root/.machine-config")
+    secure = ("env", "XDG_CONFIG_HOME=/srv/elsewhere", PYTHON, pyz, "secure")
+    run(machine, *secure, "new", "/srv/pki", "--node=node1=127.0.0.2")
+    run(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/pki/node1", *flags.split())
+    run(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
+    assert "needs a token, and none was given" in machine.run("anchor.pyz", "doctor").stderr
+    doctor = ("anchor.pyz", "doctor", "--token-file=/srv/pki/admin.token")
+    assert "all ports require TLS" in machine.run(*doctor).stdout
+
+    main = unit_value(machine, "MainPID")
+    assert "sudo anchor.pyz install --secure DIR" in run(machine, *secure, "renew", "/srv/pki")
+    run(machine, *secure, "add", "/srv/pki", "--node=node1=127.0.0.3")
+    run(machine, "anchor.pyz", "install", "--secure=/srv/pki/node1")
+    curl = ("curl", "--cacert", "/srv/pki/ca.crt", "--connect-to", "::127.0.0.2:")
+    eventually(
+        "the node has the new name",
+        lambda: machine.run(*curl, "https://127.0.0.3:8001/livez").returncode == 0,
+    )
+    assert unit_value(machine, "MainPID") == main
+
+    run(machine, "systemctl", "stop", "anchor")
+    assert "sudo systemctl status anchor" in machine.run(*doctor).stdout
+
+
+@pytest.mark.extended
 def test_install_migrates_a_dynamic_user_service(machine: Machine, pyz: Path) -> None:
     """The earlier example unit used DynamicUser, for which systemd stores data elsewhere."""
     run(machine, "install", pyz, "/usr/local/bin/anchor.pyz")

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from anchor.cli.parse.subcommands import Subcommand, WithoutClient, load
+from anchor.cli.remote import installed_node
 from anchor.cli.terminal.errors import SecretError, endpoints_hint, fail, print_note
 from anchor.cli.terminal.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.cli.terminal.progress import StatusLine
@@ -45,6 +46,8 @@ def connect(plan: RunSubcommand, *, sessions: bool = False) -> Client:
 def run(plan: RunSubcommand) -> int:
     """Run the subcommand and return the exit code."""
     subcommand = load(plan.subcommand)
+    if plan.has_default_endpoints:  # Other plans need not import the module.
+        plan = installed_node.apply(plan)
     for note in plan.notes:
         print_note(note)
     if isinstance(subcommand.run, WithoutClient):
@@ -82,6 +85,9 @@ def _run_with_client(
             reason = describe_error(error)
             if subcommand.no_route_reason and is_unknown_route:
                 reason = subcommand.no_route_reason
+            is_unauthenticated = isinstance(error, Refused) and error.code == "unauthenticated"
+            if is_unauthenticated and installed_node.lacks_token(plan):
+                reason = f"authentication failed: {installed_node.NO_TOKEN}"
             return fail(subject, reason, NOT_FOUND if is_missing else ERROR)
 
 

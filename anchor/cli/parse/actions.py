@@ -75,6 +75,10 @@ class RunSubcommand:
     """How times without a zone were read."""
     idempotency_key: str = field(default="", compare=False)
     """The key with which the subcommand's write was sent already, with an unknown outcome."""
+    has_default_endpoints: bool = field(default=False, compare=False)
+    """Whether no flag, variable or file has selected a cluster."""
+    is_installed_node: bool = False
+    """Whether the endpoint is that of this host's installed node, although nothing selected it."""
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 
@@ -116,6 +120,8 @@ class RunDashboard:
     background: RunNode | RunCluster | None = None
     arguments: tuple[str, ...] = ()
     """The command-line arguments that start ``background``."""
+    has_default_endpoints: bool = field(default=False, compare=False)  # as in RunSubcommand
+    is_installed_node: bool = False
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 

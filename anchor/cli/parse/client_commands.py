@@ -83,6 +83,7 @@ def connection_plan(
         timeout_ms=sources.get("timeout", timeout_ms or defaults.timeout_ms),
         connect_timeout_ms=sources.get("timeout", defaults.connect_timeout_ms),
         consistency=sources.get("consistency", defaults.consistency),
+        has_default_endpoints=sources.has_default_endpoints,
         variables=credential_variables(sources, flags),
     )
 

@@ -5,6 +5,7 @@ A client's file selects a cluster with its credentials, so no variable overrides
 
 from __future__ import annotations
 
+import os
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -55,6 +56,11 @@ class Sources:
     problems: list[str] = field(default_factory=list)
     all_read: bool = True  # if not, a seemingly missing option may be in the unreadable input
     variables: dict[str, str] = field(default_factory=dict)  # to set because of a client's file
+
+    @property
+    def has_default_endpoints(self) -> bool:
+        """Whether neither endpoints nor a client's file have selected a cluster."""
+        return "endpoints" not in self.given and not self.variables
 
     def get(self, name: str, default: Any = None) -> Any:  # noqa: ANN401 - the option table defines the types
         """Return the effective value, or the default."""
@@ -172,11 +178,21 @@ def _apply_client_settings(sources: Sources, values: Mapping[str, OptionValue]) 
         sources.variables[IDENTITY_OPTION.variable] = str(values["identity"].value)
 
 
-def _apply_node_config(sources: Sources, path: Path, table: Mapping[str, object]) -> None:
-    """Take the endpoint and CA from a node's file."""
+def installed_node_sources(path: Path) -> Sources | None:
+    """Return a node's ``endpoints``, ``ca`` and ``secure-mode``; None for an unusable file."""
+    sources = Sources({})
+    if not os.access(path, os.R_OK):  # as on most hosts, which need not import the TOML parser
+        return None
+    table = load_table(path, str(path), sources.problems) or {}
+    node = _apply_node_config(sources, path, table)
+    return None if sources.problems else Sources(node.given | sources.given)
+
+
+def _apply_node_config(sources: Sources, path: Path, table: Mapping[str, object]) -> Sources:
+    """Take the endpoint and CA from a node's file. Return the settings that concern clients."""
     options = (*NODE_OPTIONS, *DASHBOARD_OPTIONS)
     relevant = {"host", "port", "http-port", "advertise", "http-advertise"}
-    relevant |= {"secure", "tls-ca", "tls-cert", "cert-file", "trusted-ca-file"}
+    relevant |= {"secure", "secure-mode", "tls-ca", "tls-cert", "cert-file", "trusted-ca-file"}
     others = {option.name for option in options} - relevant
     node = Sources(read_table(path, table, options, sources.problems, others))
     host = node.get("host", "localhost")
@@ -192,6 +208,7 @@ def _apply_node_config(sources: Sources, path: Path, table: Mapping[str, object]
         endpoint = f"https://{endpoint}"
         sources.given.setdefault("ca", OptionValue(ca_path, "--config"))
     sources.given["endpoints"] = OptionValue((endpoint,), "--config")
+    return node
 
 
 def server_ca_file(node: Sources) -> Path | None:

@@ -8,6 +8,7 @@ import sys
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 from anchor.cli.terminal.journald import ERROR, WARNING, is_journal_stream, with_priority
 from anchor.conventions.text import printable, printable_lines
@@ -83,9 +84,14 @@ def describe_file_error(error: OSError) -> str:
 
 
 def endpoints_hint(endpoints: tuple[str, ...], error: Unreachable) -> str:
-    """Return a hint about ``--endpoints`` to append to an "unreachable" error.
+    """Return hints to append to an "unreachable" error, or "" if the user specified endpoints."""
+    if endpoints != DEFAULT_ENDPOINTS:
+        return ""
+    return ("" if error.certificate else _ENDPOINTS_HINT) + installed_node_hint(endpoints)
 
-    Returns "" if the user specified endpoints, or if a node was reached and a certificate was
-    rejected.
-    """
-    return _ENDPOINTS_HINT if endpoints == DEFAULT_ENDPOINTS and not error.certificate else ""
+
+def installed_node_hint(endpoints: tuple[str, ...]) -> str:
+    """Return a hint to append if the endpoints are the default and the host has a service."""
+    if endpoints != DEFAULT_ENDPOINTS or not os.access(SETTINGS_FILE, os.F_OK):
+        return ""
+    return f"; for this host's installed node, pass --config {SETTINGS_FILE}"

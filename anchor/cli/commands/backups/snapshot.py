@@ -32,6 +32,7 @@ from anchor.cli.parse.client_commands import connection_plan
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import Sources, client_sources, merge_sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
+from anchor.cli.remote import installed_node
 from anchor.cli.remote.history import INFO_OPTIONS, ArchiveOptions, unquoted_times
 from anchor.cli.terminal.errors import describe_file_error, endpoints_hint, fail, print_note
 from anchor.cli.terminal.output import ERROR, NO_LEADER, OK, UNREACHABLE, USAGE, describe_error
@@ -134,7 +135,7 @@ def _dispatch(plan: RunSnapshot) -> int:
     from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
 
     if plan.source is not None:
-        with connect(plan.source) as client, ExitStack() as access:
+        with connect(installed_node.apply(plan.source)) as client, ExitStack() as access:
             if not is_standard_output(str(plan.file)):
                 access.enter_context(service_user.for_backups(Path(plan.file).parent, os.W_OK))
             backup_file.save(client, plan.file, plan.source.consistency)

@@ -24,6 +24,7 @@ from anchor.cli.parse.client_commands import node_flag_errors
 from anchor.cli.parse.dashboard import dashboard_plan
 from anchor.cli.parse.sources import client_sources, credential_variables
 from anchor.cli.parse.subcommands import LOCAL_SUBCOMMANDS, CommandLine, LocalSubcommand, Syntax
+from anchor.cli.remote import installed_node
 from anchor.cli.serve.children import Child
 from anchor.cli.serve.local_cluster import self_command
 from anchor.cli.terminal.errors import StartError
@@ -60,6 +61,7 @@ def run(plan: RunDashboard) -> int:
     from anchor.tui.live import LiveDashboard  # noqa: PLC0415 - the same
     from anchor.tui.terminal import Terminal, unsupported_reason  # noqa: PLC0415 - the same
 
+    plan = installed_node.apply(plan)
     os.environ.update(plan.variables)
     if reason := unsupported_reason(os.environ):
         raise StartError(f"dashboard: {reason}. Use the status and members subcommands instead.")
@@ -197,6 +199,7 @@ def _parse(line: CommandLine) -> Plan:
         return line.usage_errors()
     return replace(
         dashboard_plan(sources.get("endpoints", DEFAULT_ENDPOINTS), sources),
+        has_default_endpoints=sources.has_default_endpoints,
         variables=credential_variables(sources, line.flags),
         warnings=tuple(unknown_variables(line.environ)),
     )

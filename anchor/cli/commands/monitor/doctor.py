@@ -19,7 +19,7 @@ from anchor.cli.parse.launch import command_for
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.remote.routes import await_lookup, fetch_from, reading, run_all
 from anchor.cli.remote.shell_commands import credential_flags
-from anchor.cli.terminal.errors import fail, print_note
+from anchor.cli.terminal.errors import fail, installed_node_hint, print_note
 from anchor.cli.terminal.output import ERROR, OK, write_json
 from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.streams import is_standard_output
@@ -104,7 +104,7 @@ def _add_silent_endpoints(client: Client, document: Document) -> None:
     if silent:
         message = f"this host cannot reach {', '.join(sorted(silent))}, although all members run"
         advice = "Check --endpoints, the node's --host and the firewall. See 'A path is broken'"
-        finding = _finding("connection", message, advice, "help troubleshooting")
+        finding = _finding("connection", message, advice, _command("help troubleshooting"))
         document["findings"].append(finding | {"result": "warn"})
         if document["result"] == "pass":
             document["result"] = "warn"
@@ -137,21 +137,24 @@ def _too_old() -> Document:
         "versions",
         "every node that responds runs an older version, which has no checks",
         "Upgrade at least one node. To see the steps, run",
-        "help upgrading",
+        _command("help upgrading"),
     )
 
 
 def _unreachable(plan: RunSubcommand, error: Unreachable) -> Document:
-    endpoints, message = plan.endpoints, f"no node responds: {error}"
+    endpoints = plan.endpoints
+    message = f"no node responds: {error}{installed_node_hint(endpoints)}"
     if error.certificate == "expired":
         advice = "Renew the certificate, and copy it to its host. If it is from 'secure new', run"
-        return _failure("certificates", message, advice, "secure renew ./secure")
+        return _failure("certificates", message, advice, _command("secure renew ./secure"))
     if error.certificate:
         advice = "Set CA to the file with the certificate of the cluster's CA"
         command = f'doctor --endpoints {shlex.quote(",".join(endpoints))} --ca "${{CA:?}}"'
-        return _failure(
-            "connection", message, advice, command + credential_flags(plan, without="ca")
-        )
+        command += credential_flags(plan, without="ca")
+        return _failure("connection", message, advice, _command(command))
+    if plan.is_installed_node:
+        advice = "The installed node is stopped or still starts. To see its state and log, run"
+        return _failure("connection", message, advice, "sudo systemctl status anchor")
     subject = "the nodes' client addresses, such as host1:8001,host2:8001"
     advice = f"Start the nodes, or set ENDPOINTS to {subject}"
     if endpoints != DEFAULT_ENDPOINTS:
@@ -159,17 +162,20 @@ def _unreachable(plan: RunSubcommand, error: Unreachable) -> Document:
             f"Start the nodes, check their --host and the firewall, or set ENDPOINTS to {subject}"
         )
     command = 'doctor --endpoints "${ENDPOINTS:?}"' + credential_flags(plan)
-    return _failure("connection", message, advice, command)
+    return _failure("connection", message, advice, _command(command))
 
 
-def _finding(check: str, message: str, advice: str, subcommand: str) -> Document:
-    command = f"{shlex.join(command_for(sys.argv[0]))} {subcommand}"
+def _command(subcommand: str) -> str:
+    return f"{shlex.join(command_for(sys.argv[0]))} {subcommand}"
+
+
+def _finding(check: str, message: str, advice: str, command: str) -> Document:
     finding = {"check": check, "result": "fail", "members": [], "message": message}
     return finding | {"advice": advice, "command": command}
 
 
-def _failure(check: str, message: str, advice: str, subcommand: str) -> Document:
-    findings = [_finding(check, message, advice, subcommand)]
+def _failure(check: str, message: str, advice: str, command: str) -> Document:
+    findings = [_finding(check, message, advice, command)]
     return {"result": "fail", "node_id": None, "missing": [], "findings": findings}
 
 
