@@ -160,3 +160,12 @@ def test_only_the_effect_decides_whether_the_key_is_dropped():
     assert key_after(504, json.dumps(old).encode())
     assert key_after(409, b'{"effect": "applied", "retryable": false}')
     assert not key_after(503, b'{"effect": "none", "retryable": true}')
+
+
+@pytest.mark.parametrize("status", [200, 302, 401, 404])
+def test_a_put_with_a_token_works_behind_a_proxy_that_passes_only_keys(status):
+    page = Reply(status, body=b"<html>", headers={"Content-Type": "text/html"})
+    written = Reply(200, headers={"X-Applied-Index": "1", "ETag": '"1"'})
+    with FakeNode(lambda seen: written if seen.target.startswith("/kv/") else page) as proxy:
+        done = run("put", "k", "v", ANCHOR_ENDPOINTS=proxy.endpoint, ANCHOR_TOKEN="plain_token")  # noqa: S106 - not a secret
+        assert (done.returncode, "PUT" in proxy.methods) == (0, True), done.stderr

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -96,11 +97,8 @@ def read_permission(client: Client) -> Callable[[bytes], bool]:
     """
     grants = None
     if client._credentials is not None:  # noqa: SLF001 - not for applications
-        try:
+        with suppress(Refused):  # An old node or a proxy may not serve that route.
             grants = read_grants(client._call)  # noqa: SLF001 - likewise
-        except Refused as error:
-            if not _is_final(error):
-                raise
     return (lambda _key: True) if grants is None else grants.covers
 
 

@@ -225,7 +225,7 @@ def _holds_secret(client: Client, key: bytes) -> bool:
     try:
         return read_permission(client)(key) and is_encrypted(client.get(key) or b"")
     except Refused as error:
-        if error.status != 403:  # A node before 0.3.0 does not report the user's permissions.
+        if error.status != 403:  # The user's permissions may be unknown.
             raise
         return False
 
