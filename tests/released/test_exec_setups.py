@@ -35,6 +35,12 @@ FORWARD = "trap 'kill $server; wait $server' TERM;"
 SCRIPTS = [
     ("cleanup", VERSION_0_8, "bash", f'{CLEANUP} "$@"'),
     ("forward", VERSION_0_9, "bash", f'{FORWARD} "$@" & server=$!; wait'),
+    (
+        "forward to a pipeline",
+        VERSION_0_9,
+        "bash",
+        f'{FORWARD} "$@" | cat & server=$(jobs -p); wait',
+    ),
 ]
 MORE_SCRIPTS = [
     ("no trap", VERSION_0_8, "sh", '"$@"; exit'),
@@ -46,6 +52,8 @@ MORE_SCRIPTS = [
     ("nested", VERSION_0_8, "bash", f'{CLEANUP} sh -c {INNER_SCRIPT} sh "$@"'),
     ("forward in sh", VERSION_0_9, "sh", f'{FORWARD} "$@" & server=$!; wait'),
     ("forward and log", VERSION_0_9, "bash", f'exec > >(cat); {FORWARD} "$@" & server=$!; wait'),
+    ("forward with input", VERSION_0_9, "bash", f'{FORWARD} "$@" <&0 & server=$!; wait'),
+    ("job control", VERSION_0_9, "bash", f'set -m; {FORWARD} "$@" & server=$!; wait'),
     (
         "forward later", VERSION_0_9, "bash",
         """trap 'sleep 1 && kill $! && wait' TERM; "$@" & wait""",

@@ -8,20 +8,29 @@ stop it later, or in another way.
 The standard input tells the two apart, because a shell gives a background job a read-only
 ``/dev/null`` ("Asynchronous Lists"). The script itself must not have that input, which is what
 ``has_null_input`` is for. Without ``/proc``, nothing is found.
+
+Some background jobs have another input, such as a pipeline in Bash, and that of another user's
+process may be unreadable. Many servers abort their drain at a second SIGTERM, so a command is
+paused while its script can act. If the script passes a signal on, that is then pending, and no
+other is sent.
 """
 
 from __future__ import annotations
 
-import contextlib
 import os
 import signal
 import stat
+import time
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.agent.runner.reaper import child_lister, read_proc, status_of
+from anchor.agent.runner.reaper import TERMINATION_SIGNALS, child_lister, read_proc, status_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping
 
 _SHELLS = {b"sh", b"ash", b"bash", b"dash", b"ksh", b"mksh", b"zsh"}
+_PAUSE_TIMEOUT_SECONDS, _POLL_SECONDS = 1.0, 0.002
 
 
 class _Input(NamedTuple):
@@ -38,11 +47,30 @@ class ForegroundCommand(NamedTuple):
     process: str
     shell: str
 
+    def pause(self) -> None:
+        """Stop the process, and wait briefly until it can no longer handle a signal."""
+        deadline = time.monotonic() + _PAUSE_TIMEOUT_SECONDS
+        if self._signal(signal.SIGSTOP):
+            while self._is_running() and time.monotonic() < deadline:
+                time.sleep(_POLL_SECONDS)
+
     def terminate(self) -> None:
-        """Send SIGTERM, unless the process or its shell has exited."""
-        if status_of(self.process).get(b"PPid") == [self.shell.encode()]:
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.kill(int(self.process), signal.SIGTERM)
+        """Send SIGTERM, unless its shell has exited or has sent a stop signal, and continue."""
+        status = status_of(self.process)
+        is_signaled = _has_any(status, (b"ShdPnd",), TERMINATION_SIGNALS)
+        if status.get(b"PPid") == [self.shell.encode()] and not is_signaled:
+            self._signal(signal.SIGTERM)
+        self._signal(signal.SIGCONT)
+
+    def _is_running(self) -> bool:
+        return status_of(self.process).get(b"State", [b"Z"])[0] not in {b"T", b"Z"}
+
+    def _signal(self, number: int) -> bool:
+        try:
+            os.kill(int(self.process), number)
+        except (ProcessLookupError, PermissionError):
+            return False
+        return True
 
 
 def has_null_input() -> bool:
@@ -57,7 +85,8 @@ def foreground_commands(command: int) -> list[ForegroundCommand]:
     children_of, found, pending = child_lister(), [], [str(command)]
     while pending:
         if _is_shell_with_trap(shell := pending.pop(0)):
-            children = children_of(shell)
+            # With job control (``set -m``), each job has its own group, and a pause ends a wait.
+            children = [each for each in children_of(shell) if _group(each) == _group(shell)]
             found += [ForegroundCommand(each, shell) for each in _in_foreground(shell, children)]
             pending += children
     return found
@@ -65,10 +94,20 @@ def foreground_commands(command: int) -> list[ForegroundCommand]:
 
 def _is_shell_with_trap(process: str) -> bool:
     program = read_proc(f"/proc/{process}/cmdline").partition(b"\0")[0]
-    status = status_of(process)
-    masks = [*status.get(b"SigCgt", []), *status.get(b"SigIgn", [])]
-    survives = any(int(mask, 16) & 1 << (signal.SIGTERM - 1) for mask in masks)
+    survives = _has_any(status_of(process), (b"SigCgt", b"SigIgn"), [signal.SIGTERM])
     return survives and program.rpartition(b"/")[2] in _SHELLS
+
+
+def _has_any(
+    status: Mapping[bytes, list[bytes]], fields: Iterable[bytes], signals: Collection[int]
+) -> bool:
+    """Return whether one of these signal masks of a process contains one of the signals."""
+    masks = (int(mask, 16) for field in fields for mask in status.get(field, []))
+    return any(mask & 1 << (number - 1) for mask in masks for number in signals)
+
+
+def _group(process: str) -> list[bytes] | None:
+    return status_of(process).get(b"NSpgid")
 
 
 def _in_foreground(shell: str, children: list[str]) -> list[str]:

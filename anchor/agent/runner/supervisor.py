@@ -147,12 +147,13 @@ class Supervisor:
             if run.is_stopping:
                 return
             foreground = foreground_commands(run.pid)  # first, to spare the commands of a trap
+            for each in foreground:
+                each.pause()
             run.expect_exit()
             run.forward(signal.SIGTERM)
         for each in foreground:
             run.wait(_SCRIPT_SECONDS)
-            if not run.has_exited:  # Otherwise the reaper has signaled all that is left.
-                each.terminate()
+            each.terminate()
 
     def await_run(self, run: Run, seconds: float = NEVER) -> None:
         """Wait until the run has ended, this time has passed, or ``finish`` is called."""
