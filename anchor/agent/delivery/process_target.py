@@ -112,6 +112,7 @@ class ProcessTarget:
             return False
         self.reporter.error(reason, self.cache.start_message())
         run = self._restart(command, "with those variables")
+        self._startup_seconds = self.trial_seconds  # No check measures this start.
         if has_trial:
             self._expect_running(run, self.trial_seconds)
         self._serve(run)

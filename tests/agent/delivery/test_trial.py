@@ -16,7 +16,7 @@ class Host:
     """A supervisor, its clock and its server's check."""
 
     def __init__(self, min_uptime):
-        self.now, self.run = 0.0, None
+        self.now, self.run, self._stop_at = 0.0, None, math.inf
         self.target = process_target.ProcessTarget(
             Command(("true",), {}), lambda keys: {"V": keys.keys[b"v"]}, self, Mock(),
             min_uptime, "check",
@@ -97,3 +97,11 @@ def test_failed_checks_decide_nothing_before_the_trial_ends(host):
     host.change((host.target.trial_seconds + 10, math.inf))
     host.change()
     assert host.now == host.target.trial_seconds
+
+
+@pytest.mark.parametrize("host", [30], indirect=True)
+def test_the_stop_of_a_slow_server_is_clean_after_a_start_from_the_cache(host):
+    host.target.cache = Mock(variables={"V": b"cached"})
+    assert host.target.start_cached(OSError("no node responds"))
+    with pytest.raises(StoppedError):
+        host.change((25, math.inf), stop_at=24)

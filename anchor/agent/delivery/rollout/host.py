@@ -374,7 +374,8 @@ class Rollout:
                 self._fleet.finish(failure)  # first, because it stops the parallel hosts
             finally:
                 self._revert()
-                is_harmless = isinstance(error, CheckError) and bool(self._fault)
+                cannot_be_cause = isinstance(error, CheckError) or bool(self.health.error)
+                is_harmless = cannot_be_cause and bool(self._fault)
                 if not self._target.has_content:
                     self._fault = failure.error
                 failure = replace(failure, may_retry=bool(self._fault) and not is_retry)

@@ -105,6 +105,14 @@ def test_a_correction_that_fails_on_an_unhealthy_host_reaches_no_other(world, fi
     expect_completion(world, "three")
 
 
+def test_a_host_that_is_unhealthy_with_any_keys_blocks_no_change(world, first):
+    make_unhealthy(first)
+    first.is_broken = True
+    world.put("three")
+    world.settle()
+    assert [each.confirmed for each in world.running[1:]] == ["three", "three"]
+
+
 def test_a_host_that_lacks_the_change_delays_neither_it_nor_its_undo(world, first):
     expect_completion(world)
     make_unhealthy(first)
