@@ -12,6 +12,7 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, Show, UsageErrors
 from anchor.cli.usage import manual
+from anchor.cli.usage.search import format_results
 from tests.cli.processes import COMMAND, environment, run
 
 PAGE = """\
@@ -121,13 +122,58 @@ def test_help_subcommand_equals_subcommand_help(subcommand: str) -> None:
     assert plan(f"help {subcommand}") == plan(f"{subcommand} --help")
 
 
-@pytest.mark.parametrize("name", ["nonsense", "../manual/start", "memb"])
-def test_an_unknown_page_gives_a_one_line_list_of_pages(name: str) -> None:
-    error = plan(f"help {name}")
-    assert isinstance(error, UsageErrors)
-    (line,) = error.lines
+@pytest.mark.parametrize(
+    ("name", "ending"),
+    [("nonsense", "manual"), ("../nonsense", "manual"), ("(*", "manual"), ("stauts", "status?")],
+)
+def test_a_word_that_the_manual_lacks_is_an_error(name: str, ending: str) -> None:
+    result = plan(f"help {name}")
+    assert isinstance(result, UsageErrors)
+    (line,) = result.lines
     assert line.startswith(f"help: {name}: unknown page or subcommand")
-    assert line.endswith(f"; the pages are {', '.join(manual.pages())}")
+    assert line.endswith(ending)
+
+
+@pytest.mark.parametrize(
+    ("query", "command"),
+    [
+        ("TLS", "help security"),
+        ("upgrade", "help membership upgrading"),
+        ("alerts", "help reference-monitoring alerts"),
+        ("prometheus", "help monitoring "),
+        ("renew certificate", "help security renewing-certificates"),
+    ],
+)
+def test_other_words_search_the_manual(query: str, command: str) -> None:
+    assert f"    anchor {command}" in plan(f"help {query}").text
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("name", manual.pages())
+def test_the_command_of_a_search_result_opens_its_section(name: str) -> None:
+    title, *sections = manual.sections(name)
+    for section in (title, *sections):
+        command = format_results([section], "").splitlines()[-1]
+        lines = plan(command).text.splitlines()
+        assert lines[0 if section is title else 2].lstrip("# ") == section.heading
+
+
+def test_help_backup_shows_the_page_and_keeps_the_subcommand() -> None:
+    assert plan("help backup") == plan("help backups")
+    assert plan("help backup confirm") == plan("backup confirm --help")
+
+
+def test_the_cells_of_a_wide_table_stay_in_their_columns() -> None:
+    table = f"""\
+| Gap | anchor | etcd |
+|---|---|---|
+| {"long " * 10} | 0.06 (0.04 to 0.06) | 1.25 (0.94 to 1.52) |
+"""
+    assert manual.as_text(table).splitlines()[:3] == [
+        "  Gap                                   anchor               etcd",
+        "  long long long long long long long    0.06 (0.04 to 0.06)  1.25 (0.94 to 1.52)",
+        "  long long long",
+    ]
 
 
 def on_a_terminal(*arguments: str, **environ: str) -> str:

@@ -23,6 +23,7 @@ from anchor.cli.parse.subcommands import (
 )
 from anchor.cli.usage import manual
 from anchor.cli.usage.help import Help, group_help, overview, subcommand_help, usage_hint
+from anchor.cli.usage.search import format_results, search
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -100,7 +101,7 @@ def read_local(
 
 
 def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
-    """Return the plan for ``help``: the overview, a subcommand's help or a manual page."""
+    """Return the plan for ``help``: the overview, a subcommand's help, a page or a search."""
     command, *words = words or ("",)
     if command != "help" or not words:
         names = {task: [entry.name for entry in entries] for task, entries in TASKS.items()}
@@ -109,13 +110,24 @@ def _parse_help(words: Sequence[str], environ: Mapping[str, str], program: str) 
     name = " ".join(words).lower()
     if name in pages or name in manual.MOVED_PAGES:  # a subcommand of that name still has --help
         return Show(manual.page(name), is_page=True)
+    page, _, fragment = name.partition(" ")
+    if page in pages and name not in ALL_SUBCOMMANDS:
+        for section in manual.sections(page):
+            if section.fragment == fragment:
+                return Show(manual.page(page, section.heading), is_page=True)
     subcommand = _find_subcommand(words)
     if subcommand is not None:
         return _parse_subcommand(subcommand, ["--help", *words], environ, program)
     if text := _group_help(name, program):
         return Show(text)
-    error = f"help: {printable(name, 60)}: unknown page or subcommand{_suggestion(name)}"
-    return UsageErrors((f"{error}; the pages are {', '.join(pages)}",))
+    return _search(name, program)
+
+
+def _search(name: str, program: str) -> Plan:
+    if found := search(name):
+        return Show(format_results(found, program))
+    error = f"help: {printable(name, 60)}: unknown page or subcommand, and not in the manual"
+    return UsageErrors((f"{error}{_suggestion(name)}",), f"To list the pages: {program} help")
 
 
 def _group_help(word: str, program: str) -> str | None:

@@ -47,7 +47,7 @@ Subcommands (each has its own --help; --endpoints HOST:PORT,... names the nodes)
 
 {exit_codes}
 
-Manual (read a page with: {program} help NAME; 'help flags' has all flags)
+Manual ({program} help NAME reads a page or searches; 'help flags' has all flags)
 {pages}
 """
 

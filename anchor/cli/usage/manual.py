@@ -9,8 +9,9 @@ from __future__ import annotations
 import os
 import re
 import textwrap
+from itertools import zip_longest
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -19,6 +20,7 @@ DIRECTORY = Path(__file__).parents[2] / "manual"
 MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this heading on
     "architecture": ("guarantees", ""),
     "archive": ("backups", "Scheduling backups"),
+    "backup": ("backups", ""),
     "certificates": ("security", "Using your own CA"),
     "client": ("python", ""),
     "config": ("python", "Keeping configuration current"),
@@ -50,7 +52,7 @@ MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this 
     "witness-storage": ("reference-operations", "Witness storage"),
 }
 WIDTH = 80
-_MAX_INDENT = 38  # maximum indent of a table's wrapped last column
+_GAP = "  "  # before each column of a table
 
 _FENCE = re.compile(r"^ *```.*\n", re.MULTILINE)
 _HIDDEN = re.compile(r"^ *(?:!\[|<!--).*\n", re.MULTILINE)  # images and comments
@@ -60,6 +62,16 @@ _PARAGRAPH = re.compile(
     r"^( *(?:- |\d+\. )?)[^|#\s].*(?:\n *(?!- |\d+\. )[^|#\s].*)*", re.MULTILINE
 )
 _TABLE = re.compile(r"(?:^\|.*\n)+", re.MULTILINE)
+_CODE_OR_HEADING = re.compile(r"^ *```(?s:.*?)^ *```|^#+ (.*)", re.MULTILINE)
+
+
+class Section(NamedTuple):
+    """A heading of a page with the text up to the next one. The title has no ``fragment``."""
+
+    page: str
+    heading: str
+    fragment: str
+    markdown: str
 
 
 def pages() -> dict[str, str]:
@@ -71,14 +83,37 @@ def pages() -> dict[str, str]:
     return found
 
 
-def page(name: str) -> str:
-    """Return a page, or the place to which it has moved, as text for a terminal."""
-    name, heading = MOVED_PAGES.get(name, (name, ""))
-    text = as_text((DIRECTORY / f"{name}.md").read_text(encoding="utf-8"))
+def sections(name: str) -> list[Section]:
+    """Return the sections of a page. The first consists of the title and the introduction."""
+    markdown = _read(name)
+    headings = [each for each in _CODE_OR_HEADING.finditer(markdown) if each[1]]
+    ends = [*(each.start() for each in headings[1:]), len(markdown)]
+    return [
+        Section(
+            name,
+            each[1],
+            _fragment_of(each[1]) if each.start() else "",
+            markdown[each.start() : end],
+        )
+        for each, end in zip(headings, ends, strict=True)
+    ]
+
+
+def page(name: str, heading: str = "") -> str:
+    """Return a page, or the place to which it has moved, as text for a terminal.
+
+    With a ``heading``, the text starts there.
+    """
+    name, heading = MOVED_PAGES.get(name, (name, heading))
+    text = as_text(_read(name))
     if heading:
-        section = text[text.index(f"\n## {heading}\n") :]
-        text = f"This is a part of the page '{name}'.\n{section}"
+        start = re.search(rf"\n##+ {re.escape(heading)}\n", text)
+        text = f"This is a part of the page '{name}'.\n{text[start.start() if start else 0 :]}"
     return text.rstrip()
+
+
+def _read(name: str) -> str:
+    return (DIRECTORY / f"{name}.md").read_text(encoding="utf-8")
 
 
 def show_in_pager(text: str) -> None:
@@ -149,24 +184,31 @@ def _format_table(table: re.Match[str]) -> str:
 
 
 def _columns(rows: Sequence[list[str]]) -> Iterator[str]:
-    """Yield the lines of a table. Only the last column is wrapped."""
+    """Yield the lines of a table. Each cell is wrapped within its column."""
     head, _, *body = rows  # the second row is the separator
-    shown = [head, *body] if head[-1] else body
-    names = [[cell.replace("`", "") for cell in row[:-1]] for row in shown]
-    widths = [max(map(len, column)) for column in zip(*names, strict=True)]
-    indent = sum(widths) + 2 * len(widths) + 2
-    if indent + max(len(row[-1]) for row in shown) > WIDTH:
-        indent = min(indent, _MAX_INDENT)
-    for cells, row in zip(names, shown, strict=True):
-        left = "  " + "  ".join(map(str.ljust, cells, widths)).rstrip()
-        if len(left) + 2 > indent or not row[-1]:
-            yield left
-            left = ""
-        yield from textwrap.wrap(
-            row[-1],
-            WIDTH,
-            initial_indent=left.ljust(indent),
-            subsequent_indent=" " * indent,
-            break_on_hyphens=False,
-            break_long_words=False,
-        )
+    shown = [
+        [*(cell.replace("`", "") for cell in row[:-1]), row[-1]]
+        for row in ([head, *body] if head[-1] else body)
+    ]
+    widths = _column_widths(list(zip(*shown, strict=True)))
+    for row in shown:
+        cells = list(map(_wrap_cell, row, widths))
+        for parts in zip_longest(*cells, fillvalue=""):
+            yield (_GAP + _GAP.join(map(str.ljust, parts, widths))).rstrip()
+        if len(cells[0]) > 1:  # Otherwise the next row would seem to continue this one.
+            yield ""
+
+
+def _column_widths(columns: Sequence[Sequence[str]]) -> list[int]:
+    """Narrow the widest columns until the table fits, and split words only as a last resort."""
+    widths = [max(1, *map(len, column)) for column in columns]
+    longest_words = [max(map(len, " ".join(column).split()), default=1) for column in columns]
+    while sum(widths) + len(_GAP) * len(widths) > WIDTH:
+        numbers = range(len(widths))
+        wrappable = [each for each in numbers if widths[each] > longest_words[each]]
+        widths[max(wrappable or numbers, key=widths.__getitem__)] -= 1
+    return widths
+
+
+def _wrap_cell(cell: str, width: int) -> list[str]:
+    return textwrap.wrap(cell, width, break_on_hyphens=False)
