@@ -231,7 +231,7 @@ def removal_consequences(cluster: Cluster, member_id: str) -> list[Text]:
     if up < needed:
         return [(now, Style.PLAIN), (f"{after}and no leader: nothing can be written", Style.BAD)]
     if fault_tolerance == 0:
-        return [(now, Style.PLAIN), (f"{after}so that no more node may fail", Style.WARN)]
+        return [(now, Style.PLAIN), (f"{after}so one more failure stops writes", Style.WARN)]
     return [(now, Style.PLAIN), (f"{after}so that {fault_tolerance} more may fail", Style.PLAIN)]
 
 

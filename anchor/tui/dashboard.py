@@ -38,14 +38,14 @@ MARGIN_MIN_WIDTH, MARGIN_MIN_HEIGHT = 60, 18
 
 PADDED_TABS_MIN_WIDTH = 96
 
-SCREENS = {
-    "cluster": "Cluster", "node": "Node", "events": "Events", "keys": "Keys", "help": "Help",
-    "locks": "Locks", "diagnostics": "Diagnose", "services": "Services",
-}  # fmt: skip
-"""Screen titles in function key order. Add new screens at the end, so that keys never move."""
+TABS = (
+    ("F1", "cluster", "Cluster"), ("F2", "node", "Node"), ("F3", "events", "Events"),
+    ("F4", "keys", "Keys"), ("F6", "locks", "Locks"), ("F7", "diagnostics", "Diagnose"),
+    ("F8", "services", "Services"), ("?", "help", "Help"),
+)  # fmt: skip
+"""The key, the name and the title of each screen. A released key never changes its screen."""
 
-
-FUNCTION_KEYS = {f"f{number}": name for number, name in enumerate(SCREENS, 1)}
+FUNCTION_KEYS = {key.lower(): name for key, name, _ in TABS if key != "?"} | {"f5": "help"}
 
 
 class Dashboard(ViewContext):
@@ -215,14 +215,14 @@ class Dashboard(ViewContext):
     def _draw_top(self, canvas: Canvas) -> None:
         """Draw the tabs and, on the right, the time of the data."""
         self._tabs = []
-        titles_width = sum(len(f" F1 {title}") for title in SCREENS.values())
+        titles_width = sum(len(f" {key} {title}") for key, _, title in TABS)
         is_wide = canvas.width >= titles_width + (len(" paused") if self._is_paused else 0)
         padding = " " * (canvas.width >= PADDED_TABS_MIN_WIDTH)
         x = 0
-        for number, (name, title) in enumerate(SCREENS.items(), 1):
+        for key, name, title in TABS:
             is_open = name == self._screen
             left = x
-            x = canvas.put(x, 0, f" F{number} ", Style.FAINT)
+            x = canvas.put(x, 0, f" {key} ", Style.FAINT)
             if is_wide or is_open:
                 x = canvas.put(x, 0, title + padding, Style.STRONG if is_open else Style.PLAIN)
             if is_open:

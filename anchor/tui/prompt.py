@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 HISTORY_LINES = 200
 COMPLETED_KEYS = 100
+_SUGGESTIONS = "get KEY  put KEY VALUE  ls  doctor  transfer  help (lists all)  Tab completes"
 _KEY_COMMANDS = ("get", "put", "del", "ls", "du", "bench")
 _MEMBER_COMMANDS = ("member remove", "transfer")
 
@@ -57,13 +58,13 @@ class Prompt:
             self._line.press(key)
 
     def draw(self, canvas: Canvas) -> None:
-        """Draw the prompt in the last row, and any completions above it."""
+        """Draw the prompt in the last row, and any completions or suggestions above it."""
         row = canvas.height - 1
         canvas.part(0, row, canvas.width, 1).clear()
         self._line.draw(canvas, row, ":")
-        if self._choices:
+        if above := self._choices or ("" if self._line.text else _SUGGESTIONS):
             canvas.part(0, row - 1, canvas.width, 1).clear()
-            canvas.put(1, row - 1, self._choices)
+            canvas.put(1, row - 1, above)
 
     def _enter(self, text: str) -> None:
         if text.strip() and text not in self._history[-1:]:

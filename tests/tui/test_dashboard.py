@@ -26,9 +26,10 @@ def sample_keys() -> FakeDashboard:
 
 
 def check_function_keys() -> None:
-    """F1 to F8 open the screens in the order of the tabs."""
+    """F1 to F8 open the same screens as in every release."""
     for number, title in enumerate(TITLES, 1):
-        assert FakeDashboard().type("", f"f{number}").marked()[0] == f"F{number} {title}"
+        key = "?" if title == "Help" else f"F{number}"
+        assert FakeDashboard().type("", f"f{number}").marked()[0] == f"{key} {title}"
 
 
 def check_select_by_number() -> None:
@@ -163,7 +164,7 @@ CHECKS: dict[str, Callable[[], None]] = {
     ":": check_prompt,
     "r": check_refresh,
     "p": check_pause,
-    "?": check_help,
+    "?, F5": check_help,
     "Esc": check_escape,
     "q": check_quit,
     "j k, ↓ ↑": check_move,
@@ -232,7 +233,7 @@ def test_shortcuts_are_disabled_in_the_prompt_a_filter_and_the_editor() -> None:
 @pytest.mark.system
 def test_removing_a_member_shows_the_quorum_and_requires_typing_its_id() -> None:
     dashboard = FakeDashboard().type(":member remove node1", "enter")
-    assert "After: 2 of 2 voters up, 2 needed, so that no more node may fail" in dashboard.text()
+    assert "After: 2 of 2 voters up, 2 needed, so one more failure stops writes" in dashboard.text()
     dashboard.type("node2", "enter")
     assert not dashboard.store.membership_calls
     dashboard.type("", "ctrl-u").type("node1", "enter")
@@ -400,3 +401,9 @@ def test_errors_from_the_node_are_shown() -> None:
     dashboard.store.error = ValueError("no leader")
     assert "Failed: no leader" in dashboard.type(":put a b", "enter").text()
     assert "Not saved: no leader" in dashboard.type("e").type("x", "ctrl-s").text()
+
+
+def test_the_empty_prompt_suggests_commands() -> None:
+    dashboard = FakeDashboard().type(":")
+    assert dashboard.text(80, 24).splitlines()[-2].rstrip().endswith("Tab completes")
+    assert "Tab completes" not in dashboard.type("g").text()

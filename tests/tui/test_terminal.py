@@ -112,7 +112,7 @@ def test_the_dashboard_is_quiet_responsive_resizable_and_restores_the_terminal(
             terminal.resize(columns, lines)
             terminal.shows("node2 leads"[: columns - 6])
         assert b"\x1b[2J" not in terminal.read(1.5)  # the screen is not cleared repeatedly
-        terminal.shows("F5 Help")
+        terminal.shows("? Help")
         terminal.type("q")
         assert terminal.end() == 0
         assert terminal.is_restored
@@ -161,7 +161,7 @@ def test_random_keys_invalid_bytes_and_resizes_do_not_crash_it(cluster: Cluster)
             terminal.read(0.02)
         terminal.resize(100, 30)
         terminal.type("\x1b\x1b\x1b\x1b")
-        terminal.shows("F5 Help")
+        terminal.shows("? Help")
         terminal.type("q")
         assert terminal.end() == 0
         assert terminal.is_restored

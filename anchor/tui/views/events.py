@@ -5,10 +5,12 @@ The cluster screen draws its list of events with the same functions.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import textwrap
+from functools import lru_cache
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.tui.canvas import Style
-from anchor.tui.text import clip, format_count, width_of
+from anchor.tui.text import clip, escape, format_count, width_of
 from anchor.tui.widgets import Cursor, FilterInput
 
 if TYPE_CHECKING:
@@ -35,12 +37,15 @@ class EventsView:
         self._context = context
         self._cursor = Cursor()
         self._at_end = True
+        self._row_count = 0  # as last drawn; a long event takes several rows
         self._filter = FilterInput()
 
     def draw(self, canvas: Canvas) -> None:
         events = self._filtered()
+        rows = event_rows(events, canvas.width, self._context.model.clock.tzinfo)
+        self._row_count = len(rows)
         if self._at_end:
-            self._cursor.row = len(events) - 1
+            self._cursor.row = len(rows) - 1
         x = canvas.put(0, 0, "EVENTS", Style.FAINT) + 2
         if self._filter.is_typing:
             self._filter.draw(canvas.part(x, 0, canvas.width - x, 1), 0, "/")
@@ -48,15 +53,13 @@ class EventsView:
             x = canvas.put(x, 0, f"/{self._filter.text}", Style.STRONG) + 2
             total = len(self._context.model.events)
             canvas.put(x, 0, f"{format_count(len(events))} of {format_count(total)}")
-        rows = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
+        below = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
         if not events:
-            rows.put(0, 0, "No events", Style.FAINT)
+            below.put(0, 0, "No events", Style.FAINT)
             return
-        visible = self._cursor.window(len(events), rows.height)
-        zone = self._context.model.clock.tzinfo
-        draw_events(
-            rows, events[visible.start : visible.stop], zone, self._cursor.row - visible.start
-        )
+        visible = self._cursor.window(len(rows), below.height)
+        draw_rows(below, rows[visible.start : visible.stop])
+        below.mark(0, self._cursor.row - visible.start, below.width)
 
     def _filtered(self) -> Sequence[Event]:
         words = self._filter.text.lower().split()
@@ -69,17 +72,16 @@ class EventsView:
         if self._filter.press(key):
             self._at_end |= was_typing
             return True
-        count_now = len(self._filtered())
-        if not self._cursor.press(key, count_now):
+        if not self._cursor.press(key, self._row_count):
             return False
-        self._at_end = self._cursor.row >= count_now - 1
+        self._at_end = self._cursor.row >= self._row_count - 1
         return True
 
     def click(self, _x: int, y: int) -> None:
         """Move the cursor to the clicked event."""
         if y >= HEADING_ROWS:
             self._cursor.row = self._cursor.top + y - HEADING_ROWS
-            self._at_end = self._cursor.row >= len(self._filtered()) - 1
+            self._at_end = self._cursor.row >= self._row_count - 1
 
     def hints(self) -> list[Hint]:
         if self._filter.is_typing:
@@ -88,27 +90,52 @@ class EventsView:
 
 
 KIND_MIN_WIDTH = 70
+KIND_CELLS = len("membership")
+MAX_EVENT_ROWS = 6
 DUPLICATE_SECONDS = 10.0
 """Identical events from two nodes within this time count as one."""
 
 
-def draw_events(
-    canvas: Canvas, events: Sequence[Event], zone: dt.tzinfo | None, cursor: int | None = None
-) -> None:
-    """Draw one event per row in the given order, with times in ``zone``."""
+class Row(NamedTuple):
+    """A row of the list. In the further rows of a long message, the labels are blank."""
+
+    time_and_kind: str
+    node: str
+    text: str
+    style: Style
+
+
+def event_rows(events: Sequence[Event], width: int, zone: dt.tzinfo | None) -> list[Row]:
+    """Lay out events in the given order for this width, with times in ``zone``."""
     node_cells = min(16, max((width_of(event.node_id) for event in events), default=0))
-    for y, event in enumerate(events[: canvas.height]):
-        time = event.time.astimezone(zone) if event.time else None
-        x = canvas.put(0, y, f"{time:%H:%M:%S}" if time else " " * 8, Style.FAINT) + 2
-        if canvas.width >= KIND_MIN_WIDTH:
-            canvas.put(x, y, event.kind, Style.FAINT)
-            x += len("membership") + 2
-        canvas.put(x, y, clip(event.node_id, node_cells), Style.PLAIN)
-        x += node_cells + 2
-        style = Style.STRONG if event.role == "leader" else Style.PLAIN
-        canvas.put(x, y, clip(event.message, canvas.width - x), style)
-        if y == cursor:
-            canvas.mark(0, y, canvas.width)
+    return [row for event in events for row in _rows_of(event, width, node_cells, zone)]
+
+
+@lru_cache(maxsize=32_768)  # The events screen lays out thousands of events for each frame.
+def _rows_of(event: Event, width: int, node_cells: int, zone: dt.tzinfo | None) -> list[Row]:
+    label = f"{event.time.astimezone(zone):%H:%M:%S}  " if event.time else " " * 10
+    if width >= KIND_MIN_WIDTH:
+        label += clip(event.kind, KIND_CELLS + 1).ljust(KIND_CELLS + 2)
+    node = clip(event.node_id, node_cells)
+    node += " " * (node_cells + 2 - width_of(node))
+    indent = width_of(label + node)
+    first, *rest = textwrap.wrap(
+        escape(event.message),
+        width - indent,
+        max_lines=MAX_EVENT_ROWS,
+        placeholder=" …",
+        break_on_hyphens=False,
+    ) or [""]
+    style = Style.STRONG if event.role == "leader" else Style.PLAIN
+    return [Row(label, node, first, style), *(Row(" " * indent, "", each, style) for each in rest)]
+
+
+def draw_rows(canvas: Canvas, rows: Sequence[Row]) -> None:
+    """Draw the rows from the top."""
+    for y, row in enumerate(rows):
+        x = canvas.put(0, y, row.time_and_kind, Style.FAINT)
+        x = canvas.put(x, y, row.node)
+        canvas.put(x, y, clip(row.text, canvas.width - x), row.style)
 
 
 def without_duplicates(events: Sequence[Event]) -> list[Event]:

@@ -105,8 +105,8 @@ def _describe_tolerance(cluster: Cluster) -> str:
         if witness and witness.exposure:
             return f"Degraded: {witness.exposure}"
         if witness and witness.matters and witness.problem:
-            return f"No more node may fail: {witness.problem}"
-        return "No more node may fail"
+            return f"No failure is tolerated: {witness.problem}"
+        return "One more failure stops all writes"
     return f"{counted(cluster.fault_tolerance, 'more node')} may fail"
 
 

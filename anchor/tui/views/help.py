@@ -23,7 +23,7 @@ KEYS = (
     (":", "type a command"),
     ("r", "poll all nodes now"),
     ("p", "pause or resume updates"),
-    ("?", "this page"),
+    ("?, F5", "this page"),
     ("Esc", "back"),
     ("q", "quit"),
     ("In lists", ""),

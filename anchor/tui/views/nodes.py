@@ -205,10 +205,13 @@ def _draw_peers(canvas: Canvas, status: Status) -> None:
     def texts(cell: Callable[[Peer], str]) -> list[Text]:
         return [(cell(peer), Style.PLAIN if peer.is_connected else Style.FAINT) for peer in peers]
 
+    def role(peer: Peer) -> str:
+        return UNKNOWN if peer.is_connected is False and peer.role == "follower" else peer.role
+
     connected = {True: ("yes", Style.PLAIN), False: ("no", Style.BAD), None: (UNKNOWN, Style.FAINT)}
     columns = [
         Column("PEER", texts(lambda peer: peer.id), 99, align_right=False, max_width=16),
-        Column("ROLE", texts(lambda peer: peer.role), 80, align_right=False),
+        Column("ROLE", texts(role), 80, align_right=False),
         Column(
             "CONNECTED", [connected[peer.is_connected] for peer in peers], 90, align_right=False
         ),

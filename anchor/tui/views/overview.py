@@ -13,7 +13,7 @@ from anchor.tui.canvas import Style
 from anchor.tui.model.cluster import Cluster, MemberState
 from anchor.tui.model.rates import p99_columns, rate_columns, total_of
 from anchor.tui.text import UNKNOWN, clip, format_count, or_unknown
-from anchor.tui.views.events import draw_events, without_duplicates
+from anchor.tui.views.events import draw_rows, event_rows, without_duplicates
 from anchor.tui.views.health_banner import ROWS, draw_banner
 from anchor.tui.widgets import (
     HEADROOM,
@@ -159,6 +159,8 @@ def role_text(member: Member) -> Text:
     """Return a member's role and its style."""
     if member.role == "leader":
         return "leader", Style.STRONG
+    if member.state is MemberState.DOWN and member.is_voter:  # Its peers call it a follower.
+        return UNKNOWN, Style.FAINT
     return member.role.replace("_", "-") or UNKNOWN, Style.PLAIN if member.is_up else Style.FAINT
 
 
@@ -347,4 +349,4 @@ def draw_latest(canvas: Canvas, model: ViewModel) -> None:
     rows = canvas.height - 1
     events = without_duplicates(model.events[-LATEST_CONSIDERED:])
     below = canvas.part(0, 1, canvas.width, rows)
-    draw_events(below, events[-rows:], model.clock.tzinfo)
+    draw_rows(below, event_rows(events[-rows:], below.width, model.clock.tzinfo)[-rows:])

@@ -31,7 +31,10 @@ def pair(leader_id="node1", down=(), count=2, **fields):
         ({"leader_id": None, "down": ["node1", "node2"]}, ["Quorum lost", "○ witness"]),
         (
             {"state": "rolled_back", "error": "version 1 after 2"},
-            ["No more node may fail: the witness record was", "○ witness  rolled back  version 1"],
+            [
+                "No failure is tolerated: the witness record was",
+                "○ witness  rolled back  version 1",
+            ],
         ),
         ({"count": 3, "votes": False}, ["3 of 3 voters up, 2 needed ·", "ok, no vote"]),
     ],

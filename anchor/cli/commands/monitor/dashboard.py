@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 _OPTIONS = (*CLIENT_OPTIONS, *DASHBOARD_OPTIONS)
 _DETAILS = (
-    "Discovers the other members through the first endpoint that responds. F5 lists the keyboard "
+    "Discovers the other members through the first endpoint that responds. ? lists the keyboard "
     "shortcuts and q quits. To start nodes together with the dashboard, add --tui to a node's "
     "options or to --cluster N."
 )
