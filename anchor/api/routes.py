@@ -142,7 +142,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/locks/holders", _USER, partial(get_holders, store, limits), _KEYS),
         Route("GET", "/locks/wait", _USER, wait, _LONG),
         # Membership. Clients use the first two for discovery.
-        Route("GET", "/members", _USER, partial(list_members, store)),
+        Route("GET", "/members", _USER, partial(list_members, store), is_probe=True),
         Route("GET", "/leader", _USER, partial(get_leader, store)),
         Route("POST", "/leader", _ADMIN, partial(transfer_leadership, store, limits)),
         Route("POST", "/members", _ADMIN, partial(replace_members, store, limits)),
@@ -174,7 +174,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/du", _USER, partial(get_usage, store, limits), _LONG),
         Route("POST", "/bench", _USER, BenchHandler(store, limits).run),
         # Users. The first tells a client whether it has to log in.
-        Route("GET", "/whoami", _ANYONE, partial(describe_caller, store.authorizer)),
+        Route("GET", "/whoami", _ANYONE, partial(describe_caller, store.authorizer), is_probe=True),
         Route("GET", "/users", _ACCOUNTS, partial(list_users, users)),
         Route("GET", "/users/{name}", _ACCOUNTS, partial(get_user, users)),
         Route("POST", "/users/{name}", _ACCOUNTS, partial(change_user, users, limits)),

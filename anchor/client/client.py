@@ -286,6 +286,7 @@ class Client(Closing):
     administer = _blocking(_Operations.administer)
 
     _call = _blocking(_Operations._call)  # noqa: SLF001 - lets subclasses send other requests
+    _may_see_state = _blocking(_Operations._may_see_state)  # noqa: SLF001 - for the subcommands
     _send_once = _blocking(_Operations._send_once)  # noqa: SLF001 - for the diagnostics
     _open_session = _blocking(_Operations._open_session)  # noqa: SLF001 - for rollouts and load tests
     _lock_queue = _delegated(_Operations.lock_queue)  # for rollouts

@@ -44,8 +44,13 @@ class Trips:
         store.commit()  # starts the history
         if is_secure:
             add_user(store, "ann", Permissions((ALL_KEYS,), (ALL_KEYS,)))
-        self.discovery = ["GET /status", "GET /members"] if is_secure else ["GET /status"]
-        self.probe = "GET /status R" if is_secure else "GET /status"  # a confirmed denial
+        self.discovery = ["GET /whoami", "GET /members"] if is_secure else ["GET /status"]
+        # The key may be encrypted, and a user may lack the permission to read it.
+        self.before_put = (
+            ["GET /whoami", "GET /kv R", "GET /whoami"]
+            if is_secure
+            else ["GET /kv R", "GET /status"]
+        )
         # The node must know all keys of a session before it lets a user delete them.
         self.close = "DELETE /sessions RW" if is_secure else "DELETE /sessions W"
         self._calls, self._requests = store.calls, []
@@ -91,6 +96,8 @@ class Trips:
 def trips(request, store, monkeypatch):
     trips = Trips(store, request.param)
     monkeypatch.setattr(ConnectionPool, "exchange", trips.exchange)
+    if request.param:
+        monkeypatch.setenv("ANCHOR_TOKEN", "ann")
     monkeypatch.setattr(time, "clock_gettime", lambda _: 1000.0)
     return trips
 
@@ -122,7 +129,7 @@ def test_put_and_lock(trips):
 def test_put_subcommand(trips):
     words = ["put", "k", "v", "--endpoints", ENDPOINT]
     assert dispatch.run(parse_command_line(words, {}, "anchor")) == 0
-    assert trips.take() == ["GET /kv R", trips.probe, "PUT /kv W"]  # The key may be encrypted.
+    assert trips.take() == [*trips.before_put, "PUT /kv W"]
 
 
 def register(value):

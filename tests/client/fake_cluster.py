@@ -71,7 +71,9 @@ class FakeCluster:
     def handle(self, seen: ReceivedRequest, node_id: str) -> Reply:
         """Handle a request atomically."""
         with self._lock:
-            if seen.target.partition("?")[0] in {"/status", "/readyz"}:
+            if seen.target.partition("?")[0] in {"/status", "/readyz", "/whoami"}:
+                return self._status(node_id)
+            if (seen.method, seen.target) == ("GET", "/members"):
                 return self._status(node_id)
             if seen.target.startswith("/sessions"):
                 return self._sessions(seen)

@@ -250,7 +250,9 @@ def _as_script(script: Script | Iterable[Reply | Act] | Reply | Act | None) -> S
 def _is_background(seen: ReceivedRequest) -> bool:
     is_session = seen.target.startswith("/sessions")
     return (
-        seen.target.partition("?")[0] in {"/status", "/readyz"} or is_session or is_for_a_hint(seen)
+        seen.target.partition("?")[0] in {"/status", "/readyz", "/whoami"}
+        or is_session
+        or is_for_a_hint(seen)
     )
 
 

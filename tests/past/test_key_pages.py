@@ -68,7 +68,7 @@ def test_start(page, shell, past):
     shell.log_in_with("app", "nightly/")
     page.replay("Taking the first steps")
     denials = re.findall(rb'denied [^"]*', past.nodes[0].request("GET", "/events")[2])
-    assert all(each.endswith((b"GET /status", b"in the last minute")) for each in denials), denials
+    assert not denials
 
 
 def test_keys(page, shell, admin):

@@ -111,7 +111,7 @@ class AuditLog:
     ) -> None:
         """Record a denial with error code ``reason``, for ``user`` or else the current caller.
 
-        Correct clients cause routine denials. Those are grouped and limited separately, so that
+        Released clients cause routine denials. Those are grouped and limited separately, so that
         they never suppress the details of another denial.
         """
         self.denials[reason] += 1

@@ -127,6 +127,4 @@ def _is_leaderless(client: Client) -> bool:
     """Return whether some nodes respond but none of them knows a leader."""
     from anchor.cli.commands.monitor import status  # noqa: PLC0415 - rarely needed
 
-    results = status.fetch_statuses(client, min(client.timeout, status.PROBE_TIMEOUT_SECONDS))
-    responses = [result for result in results.values() if isinstance(result, dict)]
-    return bool(responses) and not any(map(status.knows_leader, responses))
+    return status.is_leaderless(client)

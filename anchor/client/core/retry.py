@@ -102,6 +102,8 @@ _DISCOVERY = STATUS.with_headers(X_Consistency="stale")
 MEMBERS = Request("GET", "/members")
 """The fallback for a user who lacks the permission to read ``/status``."""
 
+WHOAMI = Request("GET", "/whoami")
+
 _DISCOVERY_PATHS = (STATUS.path, MEMBERS.path)
 
 _DATA_PATHS = ("/kv/", "/txn", "/watch")
@@ -127,7 +129,7 @@ class Caller(Protocol):
 class RetryingCaller:
     """Sends requests with retries. ``discovers_members`` is for long-lived clients."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its collaborators and two switches
         self,
         endpoints: Endpoints,
         connections: ConnectionPool,
@@ -135,6 +137,7 @@ class RetryingCaller:
         sleep: Callable[[float], Awaitable[None]],
         *,
         discovers_members: bool,
+        has_credentials: bool = False,
     ) -> None:
         self.configured_endpoints = endpoints.configured
         self._endpoints = endpoints
@@ -143,7 +146,8 @@ class RetryingCaller:
         self._rng = rng
         self._sleep = sleep
         self._discovers_members = discovers_members
-        self._discovery_request = _DISCOVERY
+        self._has_credentials = has_credentials
+        self._discovery_request: Request | None = None  # chosen by the first discovery
         self._failed_discoveries = 0  # in a row
         self._responded_at: dict[str, float] = {}
         self._leaderless_at: dict[str, float] = {}  # when it last reported that it has no leader
@@ -240,8 +244,38 @@ class RetryingCaller:
                 self._leaderless_at[endpoint] = clock()
         return response
 
+    async def may_see_state(self, send: Callable[[Request], Awaitable[Response]]) -> bool:
+        """Return False if a node would deny ``/status``, and record that in its audit log.
+
+        A denial is still possible, for example if a proxy adds the credentials. Raises what
+        ``send`` raises.
+        """
+        if not self._has_credentials:
+            return True
+        try:
+            permissions = json_object(await send(WHOAMI)).get("permissions")
+        except Refused as error:
+            if error.status == 401:
+                raise
+            return True  # An old node or a proxy may lack the route.
+        return not isinstance(permissions, dict) or permissions.get("state") is not False
+
+    async def status_if_allowed(self, budget: TimeBudget) -> dict[str, Any] | None:
+        """Return a node's status, or None if the user may not see it. Raises ClientError."""
+        if not await self.may_see_state(partial(self.call, budget=budget)):
+            return None
+        try:
+            return json_object(await self.call(STATUS, budget))
+        except Refused as error:
+            if error.code != "forbidden":
+                raise
+            return None
+
     async def _fetch_members(self, endpoint: str, seconds: float) -> None:
         """Fetch an endpoint's identity and member list, and record them."""
+        if self._discovery_request is None:
+            send = partial(self.call_once, endpoint, seconds=seconds)
+            self._discovery_request = _DISCOVERY if await self.may_see_state(send) else MEMBERS
         try:
             await self.call_once(endpoint, self._discovery_request, seconds)
         except Refused as error:

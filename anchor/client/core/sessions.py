@@ -30,7 +30,7 @@ from anchor.client.core.responses import (
     json_object,
     not_anchor,
 )
-from anchor.client.core.retry import STATUS, TimeBudget
+from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import ClientError, NoLeader, Refused, Unreachable
 from anchor.conventions.effects import Effect
 from anchor.conventions.protocols import SESSIONS_PROTOCOL
@@ -196,9 +196,11 @@ class IdempotentWriter:
     async def _probe_deduplication(self, budget: TimeBudget) -> bool:
         """Return whether the cluster supports idempotency keys."""
         try:
-            status = json_object(await self._caller.call(STATUS, budget))
-        except Refused as error:
-            return error.code == "forbidden"  # authorization is newer than idempotency keys
+            status = await self._caller.status_if_allowed(budget)
+        except Refused:
+            return False
+        if status is None:
+            return True  # authorization is newer than idempotency keys
         version = status.get("protocol_version")
         return isinstance(version, int) and version >= DEDUPLICATION_PROTOCOL
 

@@ -193,7 +193,7 @@ def test_read_timeout_without_a_leader_exits_with_5() -> None:
     """The node is waiting for a leader, so it is not unreachable."""
 
     def script(seen: ReceivedRequest) -> Reply | Act:
-        return LEADERLESS if seen.target == "/status" else Act.HANG
+        return LEADERLESS if seen.target in {"/status", "/members"} else Act.HANG
 
     with FakeNode(script) as node:
         result = run("get", "k", "--endpoints", node.endpoint, TIMEOUT)
@@ -404,7 +404,9 @@ def test_removing_an_unknown_member_warns_but_succeeds() -> None:
         result = run("member", "remove", "n11", "--endpoints", node.endpoint)
         known = run("member", "remove", "n1", "--endpoints", node.endpoint)
     assert (result.returncode, result.stdout) == (0, b"OK\n")
-    assert result.stderr == (b"anchor: member remove n11: no such member; the members are n1\n")
+    assert result.stderr == (
+        b"anchor: member remove n11: no such member, so nothing was removed; the members are n1\n"
+    )
     assert (known.returncode, known.stderr) == (0, b"")
 
 

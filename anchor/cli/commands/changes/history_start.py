@@ -37,7 +37,7 @@ def note_history_start(client: Client, from_revision: int, consistency: str) -> 
 def note_archive(client: Client) -> None:
     """Point to the archive, if the cluster has one and the user may see its status."""
     with suppress(ClientError):
-        if client.status().get("archive"):
+        if client._may_see_state() and client.status().get("archive"):  # noqa: SLF001 - no public method
             print_note(
                 "the archive may have older changes; add --archive LOCATION, "
                 "with the location in the nodes' --backup-to"

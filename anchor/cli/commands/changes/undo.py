@@ -167,9 +167,10 @@ def _diff(
 
 def _own_timeline(client: Client) -> str:
     """Return the cluster's ID, with ``_N`` if its timeline is known. A clone has the same ID."""
+    path = "/status" if client._may_see_state() else "/members"  # noqa: SLF001 - no public method
     try:
-        status = client.administer("GET", "/status")
-    except Refused:  # the user may not see the state
+        status = client.administer("GET", path)
+    except Refused:  # A proxy may add the credentials of a user who may not see the state.
         status = client.administer("GET", "/members")
     archive, cluster_id = status.get("archive"), str(status.get("cluster_id", ""))
     number = archive.get("timeline") if isinstance(archive, dict) else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -60,6 +61,9 @@ def members(client: Client, plan: RunSubcommand) -> int:
 
 def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
     """Add the version of each member that is reachable from here, and return their statuses."""
+    with suppress(ClientError):
+        if not client._may_see_state(PROBE_TIMEOUT_SECONDS):  # noqa: SLF001 - no public method
+            return []
     statuses = []
     by_endpoint = {str(each["http_address"]): each for each in members if each.get("http_address")}
     run_all(partial(await_lookup, client, endpoint) for endpoint in by_endpoint)
@@ -90,7 +94,9 @@ def remove(client: Client, plan: RunSubcommand) -> int:
     client.remove(member_id)
     write(b"OK\n")
     if known and is_unknown:  # still exits with 0, so that scripts can retry
-        reason = f"no such member; the members are {', '.join(sorted(known))}"
+        reason = (
+            f"no such member, so nothing was removed; the members are {', '.join(sorted(known))}"
+        )
         return fail(f"member remove {member_id}", reason, OK)
     return OK
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,8 @@ from anchor.cli.terminal.output import (
 )
 from anchor.client import Client, ClientError, Unreachable
 from anchor.client.core.backoff import Delays
+from anchor.client.core.responses import json_object
+from anchor.client.core.retry import MEMBERS
 from anchor.conventions.quorum import WitnessStatus, combine_witness, parse_witness
 
 if TYPE_CHECKING:
@@ -206,6 +209,18 @@ def fetch_statuses(
 
     run_all(partial(fetch, endpoint) for endpoint in endpoints)
     return {endpoint: results[endpoint] for endpoint in endpoints}
+
+
+def is_leaderless(client: Client) -> bool:
+    """Return whether some nodes respond but none of them knows a leader. Any user may ask."""
+    seconds, views = min(client.timeout, PROBE_TIMEOUT_SECONDS), []
+
+    def fetch(endpoint: str) -> None:
+        with suppress(ClientError):
+            views.append(json_object(client._send_once(endpoint, MEMBERS, seconds)))  # noqa: SLF001 - no public method
+
+    run_all(partial(fetch, endpoint) for endpoint in client.endpoints)
+    return bool(views) and not any(map(knows_leader, views))
 
 
 def knows_leader(status: dict[str, Any]) -> bool:

@@ -66,6 +66,7 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         self._endpoints = Endpoints(endpoints, None if credentials is None else credentials.resolve)
         self._make_watch = make_watch
         self._connections = connections
+        self._has_credentials = credentials is not None
         self._caller = self.caller_through(connections, sleep, discovers_members=sessions)
         ttl_seconds = min(max(TTL_SECONDS, 4 * timeout), MAX_TTL_SECONDS)
         self._sessions = SessionPool(self._caller, ttl_seconds) if sessions else None
@@ -159,7 +160,12 @@ class Operations(KeyOperations, ClusterOperations, Generic[W]):
         """Return a caller for background work, by default on the client's connections."""
         rng, pool = random.SystemRandom(), connections or self._connections  # no state to fork
         return RetryingCaller(
-            self._endpoints, pool, rng, sleep, discovers_members=discovers_members
+            self._endpoints,
+            pool,
+            rng,
+            sleep,
+            discovers_members=discovers_members,
+            has_credentials=self._has_credentials,
         )
 
     def lock_queue(self, name: str | bytes) -> LockQueue:

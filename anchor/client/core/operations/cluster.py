@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
@@ -76,11 +77,8 @@ class ClusterOperations(BaseOperations):
         responding node appears to be in the wrong cluster.
         """
         budget = self._budget(timeout)
-        try:
-            status = json_object(await self._send(STATUS, budget))
-        except Refused as rejection:
-            if rejection.code != "forbidden":
-                raise
+        status = await self._caller.status_if_allowed(budget)
+        if status is None:
             result = json_object(await self._send(MEMBERS, budget))  # allowed for any user
             return list(result.get("members", ()))
         if reason := status.get("wrong_cluster"):
@@ -152,6 +150,10 @@ class ClusterOperations(BaseOperations):
         if response.status == 404:
             raise Refused("not_found", f"{path} does not exist", 404)
         return {} if response.body == b"OK" else json_object(response)
+
+    async def _may_see_state(self, timeout: float | None = None) -> bool:
+        """Return False if ``status`` would be denied, without causing that denial."""
+        return await self._caller.may_see_state(partial(self._send, budget=self._budget(timeout)))
 
     async def _send_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send a request to one endpoint, without retries."""
