@@ -36,10 +36,14 @@ def add_member(store: Store, limits: Limits, req: falcon.Request, resp: falcon.R
 
 
 def remove_member(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
-    """Remove a member from the cluster."""
+    """Remove a member. For a retry's sake, an unknown ID differs only in ``X-Removed: 0``."""
     fields = parse_object(read_json_body(req, limits.max_json_bytes), {"id": str})
-    store.admin.membership.remove_member(_parse_member_id(fields), limits.membership_timeout)
+    member_id, membership = _parse_member_id(fields), store.admin.membership
+    was_known = membership.knows(member_id)
+    membership.remove_member(member_id, limits.membership_timeout)
     send(ok(), resp)
+    if not was_known:
+        resp.set_header("X-Removed", "0")
 
 
 def list_members(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:

@@ -8,7 +8,7 @@ percent-encoding.
 from __future__ import annotations
 
 import re
-from urllib.parse import unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes
 
 from anchor.api.http.responses import Problem, bad_request
 from anchor.conventions.durations import parse_milliseconds
@@ -22,6 +22,7 @@ HOST = re.compile(rb"[A-Za-z0-9\-._~%!$&'()*+,;=:\[\]]*")
 _ABSOLUTE_FORM = re.compile(rb"[A-Za-z][A-Za-z0-9+.\-]*://[^/?#]*")
 # Integers, because searching for one is ten times as fast as searching for a bytes object.
 _QUERY, _FRAGMENT, _ESCAPE = b"?#%"
+_PREFIX_PARAMETER = re.compile(rb"(?:^|&)(?:recurse|recursive|keys|prefix)(?:$|[=&])")
 BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 
 
@@ -67,6 +68,19 @@ def key_length_error(key: bytes, max_key_bytes: int) -> Problem:
         return bad_request("the key is empty")
     detail = f"the key has {len(key)} bytes; at most {max_key_bytes} are allowed"
     return Problem(400, "key_too_large", detail)
+
+
+def add_prefix_hint(problem: Problem, method: str, key: bytes) -> None:
+    """Point the error of a GET or a DELETE to the route for prefixes."""
+    action, prefix = "list" if method == "GET" else "delete", quote(key) or "PREFIX"
+    problem.extra = {"hint": f"to {action} keys by prefix, use {method} /kv?prefix={prefix}"}
+
+
+def add_hint_for_query(problem: Problem, method: str, target: bytes) -> None:
+    """Add that hint if the target has a parameter for prefixes of Consul or of etcd's v2 API."""
+    path, _, query = target.partition(b"?")
+    if _PREFIX_PARAMETER.search(query):
+        add_prefix_hint(problem, method, unquote_to_bytes(path[len(KEY_PREFIX) :]))
 
 
 _REVISION = re.compile(rb"[0-9]{1,19}")

@@ -9,7 +9,13 @@ from gevent.event import Event
 
 from anchor.api.http.responses import Problem, bad_request, not_found, send
 from anchor.api.http.revision_header import require_revisions
-from anchor.api.http.target import parse_duration, parse_key, parse_query, parse_revision
+from anchor.api.http.target import (
+    add_hint_for_query,
+    parse_duration,
+    parse_key,
+    parse_query,
+    parse_revision,
+)
 from anchor.api.http.wsgi import RERUN, read_request_body, request_headers
 from anchor.api.kv.points import Points
 from anchor.api.kv.preconditions import parse_read_conditions
@@ -57,8 +63,12 @@ class KeyQueries:
         """Return the response; raises Problem or NodeError."""
         consistency = parse_consistency(headers.consistency)
         path, _, query = target.partition(b"?")
-        key = parse_key(path, self._limits.max_key_bytes)
-        parameters = parse_query(query, ("revision", "at", "wait", "since"))
+        try:
+            key = parse_key(path, self._limits.max_key_bytes)
+            parameters = parse_query(query, ("revision", "at", "wait", "since"))
+        except Problem as problem:
+            add_hint_for_query(problem, "GET", target)
+            raise
         if ("revision" in parameters or "at" in parameters) is ("wait" in parameters):
             raise bad_request("give one of revision, at and wait; a ? in a key is written %3F")
         if "since" in parameters and "wait" not in parameters:

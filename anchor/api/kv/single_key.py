@@ -10,7 +10,7 @@ from anchor.api.http.key_json import encode_key_json
 from anchor.api.http.request_headers import make_named_tuple
 from anchor.api.http.responses import Problem, Response, bad_request, method_not_allowed, not_found
 from anchor.api.http.revision_header import require_revisions, revision_header
-from anchor.api.http.target import parse_key, parse_query
+from anchor.api.http.target import add_hint_for_query, add_prefix_hint, parse_key, parse_query
 from anchor.api.kv.preconditions import (
     REPLAYED_HEADER,
     parse_read_conditions,
@@ -139,7 +139,11 @@ class SingleKeyHandler:
             target, _, query = target.partition(b"?")
             expiry = _expiry_in(query)
             require_revisions(self._store, limits.request_timeout)
-        key = parse_key(target, limits.max_key_bytes)
+        try:
+            key = parse_key(target, limits.max_key_bytes)
+        except Problem as problem:  # The query of a put is no longer in the target.
+            add_hint_for_query(problem, "DELETE", target)
+            raise
         conditions = None if fields is None else parse_write_conditions(fields)
         if is_put:
             value = read_body()
@@ -224,7 +228,7 @@ class SingleKeyHandler:
         """Encode a key that was read at a revision. Raises a Problem for 404 and 412."""
         conditions, as_json, consistency = read_options
         if found is None:  # RFC 9110 §13.2.1: 404 takes precedence over conditions
-            raise not_found("there is no such key")
+            raise _no_such_key(key)
         status, type_line, body = 200, _RAW_LINE, found.value
         if conditions is not None and not conditions.should_send(found.mod_index):
             status, type_line, body = 304, b"", b""
@@ -262,6 +266,13 @@ class SingleKeyHandler:
                 self._leader_lines,
             )
         return self._lines
+
+
+def _no_such_key(key: bytes) -> Problem:
+    problem = not_found("there is no such key")
+    if key.endswith(b"/"):
+        add_prefix_hint(problem, "GET", key)
+    return problem
 
 
 @lru_cache(maxsize=1024)

@@ -68,7 +68,7 @@ PATHS = {
         "post": operation(
             "removeMember",
             "Remove a member.",
-            {200: done("The node is not a member, or never was."), **_ERRORS},
+            {200: done("The node is not a member, or never was.", "X-Removed"), **_ERRORS},
             request_body=body(content(strict({"id": _ID}), {"id": "node4"})),
         )
     },

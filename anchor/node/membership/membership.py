@@ -29,7 +29,7 @@ from anchor.node.membership.remove import MemberRemover
 from anchor.node.membership.replacement import NewVoterCheck
 from anchor.node.membership.single_node import SingleNodeGuard
 from anchor.node.membership.stale_directory import warn_about_lost_entries
-from anchor.node.membership.views import leader_view, members_view
+from anchor.node.membership.views import leader_view, members_view, missing_voters_reason
 from anchor.node.witness_status import leaderless_reason
 from anchor.raft import Configuration, Member, Role
 from anchor.replica.errors import (
@@ -163,6 +163,11 @@ class Membership:
     def members(self) -> dict[str, object]:
         """Return the body of ``GET /members``."""
         return members_view(self.coordinator, self.cluster_id)
+
+    def knows(self, member_id: str) -> bool:
+        """Return whether this node's configuration has a member or a vacancy with this ID."""
+        configuration = self._raft.configuration
+        return member_id in configuration.members or member_id in configuration.vacancies
 
     def leader(self) -> dict[str, object]:
         """Return the body of ``GET /leader``. Raises NoLeader."""
@@ -407,7 +412,11 @@ class Membership:
             self.single_node.poll()
             self.new_voter.poll(time.monotonic())
             replica = self._loop.replica
-            reason = self.bootstrap.reason or leaderless_reason(self._raft)
+            reason = (
+                self.bootstrap.reason
+                or leaderless_reason(self._raft)
+                or missing_voters_reason(self.coordinator)
+            )
             replica.writes.waiting_reason = replica.reads.waiting_reason = reason
             if self._recently_removed:
                 self._update_transport()

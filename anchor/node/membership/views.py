@@ -1,4 +1,4 @@
-"""The response bodies of ``GET /members`` and ``GET /leader``."""
+"""The response bodies of ``GET /members`` and ``GET /leader``, and why there is no leader."""
 
 from __future__ import annotations
 
@@ -73,6 +73,20 @@ def role_of(raft: Raft, member_id: str) -> str:
     if member_id == raft.id:
         return raft.role.value
     return Role.LEADER.value if member_id == raft.leader_id else Role.FOLLOWER.value
+
+
+def missing_voters_reason(coordinator: ChangeCoordinator) -> str:
+    """Return the error text for a request that finds no leader, or "" if there is a leader.
+
+    It names members, so only authenticated callers may see it.
+    """
+    raft = coordinator.raft
+    if raft.leader_id is not None:
+        return ""
+    others = sorted({*raft.configuration.voters, *raft.configuration.voters_outgoing} - {raft.id})
+    missing = [each for each in others if not coordinator.transport.connected(each)]
+    cause = f": {raft.id} cannot reach {' or '.join(missing)}" if missing else ""
+    return f"no leader was known in time{cause}; an administrator can run 'doctor' for details"
 
 
 def leader_view(raft: Raft) -> dict[str, object]:

@@ -178,3 +178,33 @@ def test_a_long_poll_reports_the_revision_of_its_value(
     store.before = write_during_every_read
     response = request(client, "GET", f"/kv/k?wait=1s&since={store.state.revision}")
     assert response.text == response.headers["x-revision"]
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "status", "suggested"),
+    [
+        ("GET", "/kv/a%26b/", 404, "/kv?prefix=a%26b/"),
+        ("GET", "/kv/a%26b/?recurse", 400, "/kv?prefix=a%26b/"),
+        ("GET", "/kv/a%26b?dc=one&keys=true", 400, "/kv?prefix=a%26b"),
+        ("DELETE", "/kv/a%26b/?recurse", 400, "/kv?prefix=a%26b/"),
+    ],
+)
+def test_a_request_for_a_directory_gets_a_hint_that_works(
+    client: TestClient, method: str, target: str, status: int, suggested: str
+) -> None:
+    request(client, "PUT", "/kv/a%26b/k")
+    response = request(client, method, target)
+    assert response.status_code == status
+    assert response.json["hint"].endswith(f"use {method} {suggested}")
+    followed = request(client, method, suggested)
+    if method == "GET":
+        assert "a&b/k" in followed.text
+    else:
+        assert request(client, "GET", "/kv/a%26b/k").status_code == 404
+
+
+@pytest.mark.parametrize(
+    ("method", "target"), [("GET", "/kv/a"), ("DELETE", "/kv/a/?cas=3"), ("PUT", "/kv/a/?recurse")]
+)
+def test_other_errors_have_no_hint(client: TestClient, method: str, target: str) -> None:
+    assert "hint" not in request(client, method, target).json
