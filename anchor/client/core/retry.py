@@ -260,12 +260,14 @@ class RetryingCaller:
             return True  # An old node or a proxy may lack the route.
         return not isinstance(permissions, dict) or permissions.get("state") is not False
 
-    async def status_if_allowed(self, budget: TimeBudget) -> dict[str, Any] | None:
+    async def status_if_allowed(
+        self, send: Callable[[Request], Awaitable[Response]]
+    ) -> dict[str, Any] | None:
         """Return a node's status, or None if the user may not see it. Raises ClientError."""
-        if not await self.may_see_state(partial(self.call, budget=budget)):
+        if not await self.may_see_state(send):
             return None
         try:
-            return json_object(await self.call(STATUS, budget))
+            return json_object(await send(STATUS))
         except Refused as error:
             if error.code != "forbidden":
                 raise

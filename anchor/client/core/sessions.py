@@ -18,6 +18,7 @@ import json
 import os
 import threading
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
@@ -196,7 +197,7 @@ class IdempotentWriter:
     async def _probe_deduplication(self, budget: TimeBudget) -> bool:
         """Return whether the cluster supports idempotency keys."""
         try:
-            status = await self._caller.status_if_allowed(budget)
+            status = await self._caller.status_if_allowed(partial(self._caller.call, budget=budget))
         except Refused:
             return False
         if status is None:

@@ -77,7 +77,7 @@ class ClusterOperations(BaseOperations):
         responding node appears to be in the wrong cluster.
         """
         budget = self._budget(timeout)
-        status = await self._caller.status_if_allowed(budget)
+        status = await self._caller.status_if_allowed(lambda request: self._send(request, budget))
         if status is None:
             result = json_object(await self._send(MEMBERS, budget))  # allowed for any user
             return list(result.get("members", ()))
@@ -153,7 +153,7 @@ class ClusterOperations(BaseOperations):
 
     async def _may_see_state(self, timeout: float | None = None) -> bool:
         """Return False if ``status`` would be denied, without causing that denial."""
-        return await self._caller.may_see_state(partial(self._send, budget=self._budget(timeout)))
+        return await self._caller.may_see_state(partial(self._call, timeout=timeout))
 
     async def _send_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send a request to one endpoint, without retries."""
