@@ -493,6 +493,7 @@ def test_a_secure_node_is_found_and_gets_new_certificates_without_a_restart(
     run(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/pki/node1", *flags.split())
     run(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
     assert "needs a token, and none was given" in machine.run("anchor.pyz", "doctor").stderr
+    assert "--token-file" in machine.run("anchor.pyz", "status").stdout
     doctor = ("anchor.pyz", "doctor", "--token-file=/srv/pki/admin.token")
     assert "all ports require TLS" in machine.run(*doctor).stdout
 
@@ -506,6 +507,12 @@ def test_a_secure_node_is_found_and_gets_new_certificates_without_a_restart(
         lambda: machine.run(*curl, "https://127.0.0.3:8001/livez").returncode == 0,
     )
     assert unit_value(machine, "MainPID") == main
+
+    assert "accepts it at once" in run(
+        machine, "anchor.pyz", "secure", "admin", "/etc/anchor/secure"
+    )
+    assert "all ports require TLS" in machine.run("anchor.pyz", "doctor").stdout
+    run(machine, "rm", "-r", "/root/.machine-config")
 
     run(machine, "systemctl", "stop", "anchor")
     assert "sudo systemctl status anchor" in machine.run(*doctor).stdout

@@ -119,6 +119,7 @@ def test_admin_replaces_the_token_in_the_whole_directory_or_one_node_directory(
     )
     assert sha256(token.encode()).hexdigest() == admin_hash
     assert f"ID {admin_hash[:12]} in 'token list'" in created.stdout.decode()
+    assert b"A node that runs with this directory accepts it at once." in created.stdout
 
 
 def test_admin_creates_a_token_for_a_cluster_with_an_external_ca(

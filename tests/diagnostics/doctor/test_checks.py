@@ -277,6 +277,28 @@ def test_a_lost_node_of_a_local_cluster_returns_with_the_whole_cluster():
 
 
 @pytest.mark.system
+@pytest.mark.parametrize(
+    ("address", "flags"),
+    [
+        ("host3:7001", '--host "${LISTEN_ADDRESS:?}" --advertise host3'),
+        ("10.0.0.3:7001", "--host 10.0.0.3"),
+    ],
+)
+def test_a_name_is_not_guessed_to_be_the_listen_address(address, flags):
+    started = [launch_of("--id=node1", "--host=10.0.0.1")] * 3
+    cluster = Cluster("node1", reports_with({"node3": "unreachable"}, started))
+    cluster.members["node3"]["address"] = address
+    command = deployment_of(cluster).start("node3")
+    assert " ".join(re.findall(r"--(?:host|advertise) \S+", command)) == flags
+
+
+def test_an_installed_node_gets_a_renewed_certificate_from_install():
+    expiring = {"node2.certificate.days_left": 9, "node2.certificate.file": "/secure/node.crt"}
+    for deployment, needs_install in (("systemd", True), ("process", False)):
+        ((_, finding),) = problems(expiring, launches(deployment))
+        assert ("install --secure DIR" in finding.fix.advice) == needs_install
+
+
 def test_another_host_is_started_with_its_own_names_and_only_on_its_data():
     cluster = Cluster("node1", reports_with({"node3": "unreachable"}, launches("process")))
     command = deployment_of(cluster).start("node3")

@@ -55,6 +55,8 @@ def test_text_has_a_line_per_check_and_the_commands(cluster):
     lines = done.stdout.decode().splitlines()
     assert (done.returncode, done.stderr) == (0, b"")
     assert [line.split()[1] for line in lines if line.startswith("WARN")] == ["tls", "backups"]
+    results = [line[:4] for line in lines if line[:4].isupper()]
+    assert results[-2:] == ["WARN", "WARN"]
     assert any(line.endswith('--backup-to "${BACKUP_TO:?}"') for line in lines)
     assert lines[-1] == f"0 failures, 2 warnings, {len(CHECKS) - 2} passed"
 

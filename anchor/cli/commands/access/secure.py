@@ -114,10 +114,7 @@ def _admin_token_message(directory: Path) -> str:
     shown_id = token_id(hash_token(token.read_bytes().strip()))
     lines = [f"New administrator token: {_display_path(token)} (ID {shown_id} in 'token list')."]
     if (directory / CA_FILE).exists():
-        lines.append(
-            f"To activate it, copy the new {ADMIN_HASH_FILE} to a running node's directory."
-        )
-        lines += _make_default(directory)
+        lines += [*_activation_steps(directory), *_make_default(directory)]
     else:
         lines += [
             f"To activate it, run a node with --secure {_display_path(directory)} in addition to",
@@ -125,6 +122,22 @@ def _admin_token_message(directory: Path) -> str:
             f"Nodes need only {ADMIN_HASH_FILE}.",
         ]
     return "\n".join(lines)
+
+
+def _activation_steps(directory: Path) -> list[str]:
+    from anchor.cli.serve.systemd import CERTIFICATE_DIRECTORY  # noqa: PLC0415 - slow to import
+
+    if directory.resolve() == CERTIFICATE_DIRECTORY.resolve():
+        return ["The installed node accepts it at once, without a restart."]
+    if (directory / NODE_FILES[0]).exists():
+        return [
+            "A node that runs with this directory accepts it at once. An installed node needs:",
+            f"  sudo anchor.pyz install --secure {shlex.quote(_display_path(directory))}",
+        ]
+    return [
+        f"To activate it, copy the new {ADMIN_HASH_FILE} to a running node's directory.",
+        "If that node is installed, then run: sudo anchor.pyz install --secure DIR",
+    ]
 
 
 def _next_steps(plan: RunSecure, created: Sequence[Path]) -> str:

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
+_ORDER = {"pass": 0, "warn": 1, "fail": 2}  # Problems come last, where a terminal still shows them.
+
 
 def run(client: Client, plan: RunSubcommand) -> int:
     """Run the checks. The exit code is 1 if one fails, or if the bundle cannot be written."""
@@ -40,7 +42,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
         document = consult(client, plan, with_reports=target is not None)
         _add_silent_endpoints(client, document)
         reports = document.pop("reports", {})
-        lines = [*finding_lines(document["findings"], columns), [], summary_line(document)]
+        findings = sorted(document["findings"], key=lambda each: _ORDER.get(each["result"], 0))
+        lines = [*finding_lines(findings, columns), [], summary_line(document)]
         has_failed = document["result"] == "fail"
     is_piped = target is not None and is_standard_output(str(target))
     if is_piped:
