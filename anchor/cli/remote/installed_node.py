@@ -52,9 +52,8 @@ def apply(plan: P) -> P:
     if needs_ca:
         variables[VARIABLES["ca"]] = str(ca)
     installed = replace(plan, variables=tuple(variables.items()), is_installed_node=True)
-    is_describing = isinstance(plan, RunSubcommand) and plan.subcommand in _DESCRIBING_SUBCOMMANDS
     would_expose_token = not ca and VARIABLES["token_file"] in variables
-    if is_describing and not would_expose_token and _is_closed(default):
+    if _only_describes(plan) and not would_expose_token and _is_closed(default):
         print_note(f"nothing listens on {default}; using the installed node of {SETTINGS_FILE}")
         return replace(installed, endpoints=(endpoint if ca else f"http://{endpoint}",))
     # A permissive node serves plaintext clients, and the other members may have no TLS yet.
@@ -67,6 +66,10 @@ def lacks_token(plan: RunSubcommand) -> bool:
     """Return whether the plan goes to the installed node with nothing that identifies a user."""
     identifies_user = dict(plan.variables).keys() & {VARIABLES["token_file"], VARIABLES["cert"]}
     return plan.is_installed_node and not (identifies_user or find_default_directory(os.environ))
+
+
+def _only_describes(plan: RunSubcommand | RunDashboard) -> bool:
+    return isinstance(plan, RunSubcommand) and plan.subcommand in _DESCRIBING_SUBCOMMANDS
 
 
 def _is_closed(endpoint: str) -> bool:
