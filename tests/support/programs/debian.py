@@ -23,7 +23,8 @@ from tests.support.plugins import tiers
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-CACHE = Path(__file__).parents[3] / ".cache" / "debian"
+# apt.conf records this path, so it must not lead through the link of a checkout that may go away.
+CACHE = (Path(__file__).parents[3] / ".cache" / "debian").resolve()
 # The C library must match the machine's loader. The others are 170 MB of graphics drivers.
 _OMITTED_LIBRARIES = {"libc6", "libgl1-mesa-dri", "libllvm15", "libllvm19", "libz3-4"}
 
