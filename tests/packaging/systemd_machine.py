@@ -1,11 +1,12 @@
 """Boots systemd in new namespaces, on an in-memory overlay of this machine's file system.
 
-Writes are discarded at the end. The machine has only a loopback network and only the services that
-a test installs.
+Writes are discarded at the end. The machine has only the services that a test installs, and only a
+loopback network until a test connects it to another machine.
 """
 
 from __future__ import annotations
 
+import itertools
 import os
 import signal
 import subprocess
@@ -32,8 +33,10 @@ ENVIRONMENT = {
     "XDG_CONFIG_HOME": "/root/.machine-config",  # without the default certificates of this host
 }
 ROOT_CACHE = f"{ENVIRONMENT['XDG_CACHE_HOME']}/anchor"
+_NUMBERS = itertools.count()
 
-# Runs as root in the new namespaces. $1 is an empty directory for the overlay.
+# Runs as root in the new namespaces. $1 is an empty directory for the overlay, and $2 is the
+# directory to mount at /mnt/nas, if any.
 _BOOT = r"""
 set -eu
 mount --make-rprivate /
@@ -57,6 +60,7 @@ mount -t devpts -o newinstance,ptmxmode=0666 devpts dev/pts
 ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 mount -t tmpfs -o mode=755 tmpfs run
+[ -z "$2" ] || { mkdir -p mnt/nas && mount --bind "$2" mnt/nas; }
 rm -rf etc/systemd/system etc/fstab etc/machine-id
 rm -rf lib/systemd/system/*.wants lib/systemd/system-generators
 mkdir -p etc/systemd/system var/log/journal
@@ -88,23 +92,24 @@ def why_unavailable() -> str | None:
 
 
 class Machine:
-    """A booted systemd, stopped when the context exits."""
+    """A booted systemd, stopped when the context exits. It has ``nas`` at ``/mnt/nas``."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, nas: Path | None = None) -> None:
+        self._nas = nas or ""
         self._directory = directory / "machine"
         self._log = directory / "boot.log"
         root = next(path for path in CGROUPS if (path / "cgroup.procs").exists())
-        self._cgroup = root / f"anchor-test-{os.getpid()}"
+        self._cgroup = root / f"anchor-test-{os.getpid()}-{next(_NUMBERS)}"
 
     def __enter__(self) -> Self:
         self._directory.mkdir()
         self._cgroup.mkdir()
         # The current cgroup becomes the root of the cgroup namespace, so enter it before unshare.
         enter = 'echo $$ >"$0"/cgroup.procs; exec unshare --mount --pid --uts --ipc --net --cgroup '
-        enter += '--fork bash -c "$1" boot "$2"'
+        enter += '--fork bash -c "$1" boot "$2" "$3"'
         with self._log.open("w") as log:
             self._process = subprocess.Popen(
-                ["bash", "-c", enter, self._cgroup, _BOOT, self._directory],
+                ["bash", "-c", enter, self._cgroup, _BOOT, self._directory, self._nas],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -124,7 +129,12 @@ class Machine:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
+        self.power_off()
+
+    def power_off(self) -> None:
         """Kill PID 1, which kills all other processes of the machine."""
+        if self._process.returncode is not None and not self._cgroup.exists():
+            return  # its process ID may have been reused
         for child in children_of(self._process.pid):
             os.kill(child, signal.SIGKILL)
         self._process.wait()
@@ -141,9 +151,20 @@ class Machine:
         done = self.run("sh", "-c", script, source, cache)
         assert done.returncode == 0, done.stderr
 
+    def connect(self, other: Machine, port: str, bridge: str) -> None:
+        """Give another machine the interface ``eth0``, on a new port of a bridge of this one."""
+        # Only the network is entered, because the other machine's process is not visible here.
+        link = "nsenter", f"--target={self._first_process()}", "--net", "ip", "link"
+        peer = "peer", "name", "eth0", "netns", str(other._first_process())
+        subprocess.run([*link, "add", port, "type", "veth", *peer], check=True)
+        subprocess.run([*link, "set", port, "master", bridge, "up"], check=True)
+
+    def _first_process(self) -> int:
+        return next(iter(children_of(self._process.pid)), 0)
+
     def run(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
         """Run a command in the machine as root."""
-        first = next(iter(children_of(self._process.pid)), 0)
+        first = self._first_process()
         return subprocess.run(
             ["nsenter", f"--target={first}", "--all", "--root", "--wd", *command],
             env=ENVIRONMENT,

@@ -83,10 +83,10 @@ def machine(installed: Machine) -> Iterator[Machine]:
     )
 
 
-def test_the_manual_restores_an_archive_with_a_key_that_only_root_can_read(machine):
-    shell(machine, step("clear"))
-    output = shell(machine, step("restore").replace("--config", "--identity backup.key --config"))
-    assert "systemctl start anchor" in output
+def test_an_archive_is_restored_with_a_key_that_only_root_can_read(machine):
+    restore = f"anchor.pyz snapshot restore {BACKUPS} --identity backup.key --config {SETTINGS}"
+    assert "systemctl start anchor" in shell(machine, f"rm -r {DATA}; {restore}")
+    shell(machine, "systemctl start anchor")
     assert shell(machine, READ) == "kept"
     assert "run systemctl stop anchor first" in shell(machine, RESTORE, 1)
 

@@ -67,7 +67,7 @@ class PastCluster(Cluster):
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.secure = directory / "secure"
-        self.archive = directory / "mnt/backups"
+        self.archive = directory / "mnt/nas/backups"
         self.nodes = [self.new_node(f"node{number}", 7000 + number) for number in (1, 2, 3)]
 
     def new_node(self, node_id: str, port: int, *flags: str) -> NodeProcess:

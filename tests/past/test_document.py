@@ -77,4 +77,5 @@ def test_every_document_with_client_commands_has_a_test():
     }
     assert with_clients - set(TESTED) == {
         "kubernetes",  # only sets up new clusters; see tests/kubernetes, tests/etcd/control_plane
+        "production",  # sets up a new cluster; see tests/packaging/test_production.py
     }

@@ -27,9 +27,7 @@ def test_security(page, shell, past):
     page.run("ready")
     old_token = page.run("TOKEN=")
     assert [page.run("app/billing/rate") for _ in range(2)] == ["OK", "19"]
-    page.run("export ANCHOR_ENDPOINTS")
-    page.run("ready")
-    assert page.run("pyz status").count("follower") == 2
+    shell.variables["ANCHOR_ENDPOINTS"] = ",".join(each.url for each in past.nodes)
     assert "node1" in page.run("--token-file", {"admin.token": "secure/admin.token"})
 
     (old_id,) = re.findall(r"^(\S+) +billing", shell.run("./anchor.pyz token list"), re.MULTILINE)
@@ -57,7 +55,8 @@ def test_security(page, shell, past):
     page.run("member remove")
     page.run("secure add")
     usual_flags = f"--backup-to {past.archive} --backup-continuous"
-    with shell.running(f"{page.take('--id node4')} {usual_flags}"):
+    start = page.take("--id node4", {"--host 0.0.0.0 --advertise host4": "--host 10.0.0.4"})
+    with shell.running(f"{start} {usual_flags}"):
         shell.run("./anchor.pyz ready --wait 2m --endpoints 10.0.0.4:8001")
         assert members(shell) == ["node1", "node2", "node4"]
         etcdctl = f"etcdctl --endpoints 10.0.0.4:8001 --user app:{PASSWORD}"
@@ -68,20 +67,20 @@ def test_security(page, shell, past):
     page.omit(  # tests/cluster/security runs them
         "Recovering a lost root password", "Replacing a lost certificate", "Rotating the CA"
     )
+    page.omit("Renewing certificates")  # tests/packaging/test_production.py runs it
     page.omit(  # what is left of these sections sets up a new cluster
         "Trying it on one machine",
-        "Securing a new cluster",
         "Passwords without TLS",
         "Creating certificates with openssl",
     )
 
 
 def test_backups(page, shell, past, admin):
-    page.omit("Restoring and recovering under systemd")  # tests/packaging runs it
+    page.omit("Recovering under systemd")  # tests/packaging runs it
     page.omit("Discarding an entry")  # tests/released/test_failed_entry.py covers it
     page.run("snapshot save")
     assert re.search(rf"KEYS +{len(admin.keys().entries)}\n", page.run("info all.backup"))
-    assert "All of it was verified." in page.run("info /mnt/backups")
+    assert "All of it was verified." in page.run("info /mnt/nas/backups")
 
     shell.log_in("app")
     (change,) = page.run("log app/").splitlines()
@@ -129,6 +128,7 @@ def test_backups(page, shell, past, admin):
 
 
 def test_membership(page, shell, past):
+    page.omit("Subcommands on an installed node's host")  # tests/packaging runs it
     shell.run("./anchor.pyz secure add secure --node node4=localhost --node node5=localhost")
     unused, learner = past.new_node("node4", 7004), past.new_node("node5", 7005, "--learner")
     unused._peers = []
@@ -144,7 +144,7 @@ def test_membership(page, shell, past):
     page.run("/members")
     shell.variables["ANCHOR_ENDPOINTS"] = learner.url
     assert members(shell) == ["node3", "node4", "node5"]
-    page.run("/remove", {"node1": "node3"})
+    page.run("/remove", {"host1": "host3"})
     assert members(shell) == ["node3", "node5"]
     shell.run("./anchor.pyz put app/flag moved")
     past.wait_until_archived()

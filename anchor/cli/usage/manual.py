@@ -41,7 +41,6 @@ MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this 
     "overload": ("guarantees", ""),
     "packages": ("guarantees", ""),
     "performance": ("guarantees", "Performance"),
-    "production": ("deploy", "Going to production"),
     "promises": ("guarantees", ""),
     "proxies": ("http", "Running behind a proxy"),
     "scheduling": ("locks", "Scheduling jobs"),

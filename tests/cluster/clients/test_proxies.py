@@ -63,7 +63,7 @@ def from_manual(kind, directory, cluster):
     (port,) = free_ports(1)
     text = re.search(rf"<!-- {kind} -->\n```\w+\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
     for number, node in enumerate(cluster.nodes, 1):
-        text = text.replace(f"10.0.0.{number}:8001", f"127.0.0.1:{node.http_port}")
+        text = text.replace(f"host{number}:8001", f"127.0.0.1:{node.http_port}")
     text = re.sub(r"(listen|bind) :?80\b", rf"\1 127.0.0.1:{port}", text)
     with (running_nginx if kind == "nginx" else running_haproxy)(directory, port, text) as url:
         yield url + ("/anchor/" if kind == "nginx" else "")

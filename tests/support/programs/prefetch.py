@@ -19,7 +19,7 @@ from tests.etcd.control_plane import kubeadm
 from tests.etcd.gateway.lua import unpack_lua
 from tests.kubernetes.programs import helm
 from tests.packaging import bare_host, interpreters
-from tests.support.programs import minio, pypi, seaweedfs
+from tests.support.programs import minio, openssh, prometheus, pypi, seaweedfs
 
 STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),
@@ -28,6 +28,8 @@ STEPS = {
     "Helm": helm,
     "SeaweedFS": seaweedfs.program,
     "MinIO": minio.program,
+    "Prometheus": prometheus.prometheus,
+    "OpenSSH": openssh.unpack,
     "another Python": partial(interpreters.find_python, interpreters.OTHERS[-1]),
     "Python 3.9": partial(interpreters.find_python, "3.9"),
     "the newest Python": partial(interpreters.find_python, interpreters.TOO_NEW),

@@ -1,8 +1,13 @@
-"""Fetches ``promtool``, which validates metrics, alert rules and queries."""
+"""Fetches Prometheus, and ``promtool``, which validates metrics, alert rules and queries."""
 
 from __future__ import annotations
 
 from tests.support.programs.debian import require_packages
+
+
+def prometheus() -> str:
+    """Return the path of the server."""
+    return str(require_packages("trixie", "prometheus") / "usr/bin/prometheus")
 
 
 def promtool() -> str:

@@ -317,7 +317,10 @@ no leader. The download is verified, and FILE appears only when it is complete."
     "info": Help(
         "snapshot info FILE",
         "verify a backup, an archive or an etcd snapshot, and show what can be restored",
-        examples=("anchor.pyz snapshot info all.backup", "anchor.pyz snapshot info /mnt/backups"),
+        examples=(
+            "anchor.pyz snapshot info all.backup",
+            "anchor.pyz snapshot info /mnt/nas/backups",
+        ),
         page="backups",
         details=_SOURCES_HELP,
         flags=_ACTIONS["info"].flags,
@@ -327,7 +330,7 @@ no leader. The download is verified, and FILE appears only when it is complete."
         "create a new cluster from a backup, an archive or an etcd snapshot",
         examples=(
             "anchor.pyz snapshot restore all.backup --id node1",
-            "anchor.pyz snapshot restore /mnt/backups --to 10m --id node1",
+            "anchor.pyz snapshot restore /mnt/nas/backups --to 10m --id node1",
         ),
         page="backups",
         details=f"""\
