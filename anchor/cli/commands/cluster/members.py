@@ -18,6 +18,7 @@ from anchor.cli.remote.routes import await_lookup, run_all
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.client import Client, ClientError
+from anchor.conventions.effects import Effect
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -94,9 +95,8 @@ def remove(client: Client, plan: RunSubcommand) -> int:
     client.remove(member_id)
     write(b"OK\n")
     if known and is_unknown:  # still exits with 0, so that scripts can retry
-        reason = (
-            f"no such member, so nothing was removed; the members are {', '.join(sorted(known))}"
-        )
+        effect = Effect.NONE.phrase("removed")
+        reason = f"no such member, so {effect}; the members are {', '.join(sorted(known))}"
         return fail(f"member remove {member_id}", reason, OK)
     return OK
 
