@@ -132,7 +132,11 @@ class Kubernetes:
 
     def execute(self, pod: str, *command: str) -> str:
         """Do what ``kubectl exec`` does."""
-        return self._pod(pod).execute(*command)
+        return programs.run(*self.exec_prefix(pod), *command)
+
+    def exec_prefix(self, pod: str) -> list[str]:
+        """Return the words that run a command in a pod's main container."""
+        return self._pod(pod).main.exec_prefix()
 
     def anchor(self, *words: str, pod: str = "anchor-0") -> str:
         """Run a subcommand in a pod."""

@@ -1,7 +1,8 @@
 """Runs a container until its first process exits: ``python container.py FILE``, as root.
 
 FILE holds a :class:`Container` as JSON. The container joins the pod's network namespace and gets
-its own PID, mount, UTS and IPC namespaces. This module has few imports so that it starts fast.
+its own mount, UTS and IPC namespaces, and its own PID namespace unless the pod shares one. This
+module has few imports so that it starts fast.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ _READ_ONLY, _NO_SUID, _NO_DEVICES, _REMOUNT, _BIND, _RECURSIVE, _PRIVATE = (
 )  # fmt: skip
 _DETACH = 2
 _DIE_WITH_PARENT, _DROP_FROM_BOUNDING_SET, _SET_NO_NEW_PRIVILEGES = 1, 24, 38
-_NEW_NAMESPACES = 0x00020000 | 0x04000000 | 0x08000000 | 0x20000000  # mounts, UTS, IPC, processes
+_NEW_NAMESPACES = 0x00020000 | 0x04000000 | 0x08000000  # mounts, UTS, IPC
+_NEW_PROCESSES = 0x20000000
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -43,13 +45,17 @@ class Container(NamedTuple):
     directory: str
     command: list[str]
     environment: dict[str, str]
+    processes: str = ""  # path of a PID namespace that the pod's containers share
 
 
 def run(container: Container) -> int:
     """Run the container and return its exit code, with 128 + N for signal N."""
     with Path(container.network).open() as network:
         _check(_libc.setns(network.fileno(), 0))
-    _check(_libc.unshare(_NEW_NAMESPACES))
+    if container.processes:
+        with Path(container.processes).open() as processes:
+            _check(_libc.setns(processes.fileno(), 0))
+    _check(_libc.unshare(_NEW_NAMESPACES | (0 if container.processes else _NEW_PROCESSES)))
     child = os.fork()
     if not child:
         exec_container(container)

@@ -48,7 +48,13 @@ def build_images(root: Path) -> dict[str, Image]:
     (root / "python/bin/anchor").chmod(0o755)
     new = _image(root, ROOT, ROOT / "examples")
     released = _image(root, sources_of(RELEASED_COMMIT), released_chart().parent)
-    return {"anchor:latest": new, "anchor:new": new, f"anchor:{RELEASED_TAG}": released}
+    return {
+        "anchor:latest": new,
+        "anchor:new": new,
+        f"anchor:{RELEASED_TAG}": released,
+        "registry.example.com/anchor:VERSION": new,
+        "registry.example.com/shop:VERSION": _application(new),
+    }
 
 
 def released_chart(commit: str = RELEASED_COMMIT) -> Path:
@@ -60,6 +66,15 @@ def released_chart(commit: str = RELEASED_COMMIT) -> Path:
             run("git", "-C", ROOT, "archive", "--output", archive, commit, "examples")
             run("tar", "--extract", "--file", archive, "--directory", directory)
     return directory / "examples/helm"
+
+
+def _application(base: Image) -> Image:
+    """Return the image of ``shop.py``, which has ``anchor.pyz`` and another user."""
+    mounts = [
+        (str(ROOT / "tests/kubernetes/shop.py"), "/server", True),
+        (str(base.root / "python/bin/anchor"), "/python/bin/anchor.pyz", True),
+    ]
+    return Image(base.root, base.mounts + mounts, [], [], {"PATH": "/python/bin"}, user=1000)
 
 
 def _image(root: Path, source: Path, examples: Path) -> Image:

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 
 from tests.etcd.control_plane.api import ApiError
 from tests.kubernetes.dns import DnsServer
+from tests.kubernetes.lifecycle import TICK_SECONDS
 from tests.kubernetes.network import NODE_ADDRESS
-from tests.kubernetes.pods import TICK_SECONDS, Pod
+from tests.kubernetes.pods import Pod
 from tests.kubernetes.services import filters_of, records_of, routes_of
 
 if TYPE_CHECKING:

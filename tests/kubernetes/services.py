@@ -6,8 +6,8 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from tests.kubernetes.dns import DOMAIN
+from tests.kubernetes.lifecycle import port_number
 from tests.kubernetes.network import ServiceRoute
-from tests.kubernetes.pods import port_number
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator

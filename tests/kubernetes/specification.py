@@ -29,6 +29,12 @@ def expand(text: str, known: Mapping[str, str]) -> str:
     return re.sub(r"\$\$|\$\(([^)]+)\)", value, text)
 
 
+def _update(path: Path, text: str) -> None:
+    """Write a file only if it differs, because another container may be reading it."""
+    if not path.exists() or path.read_text() != text:
+        path.write_text(text)
+
+
 class Specification:
     """Prepares a pod's containers in ``directory``."""
 
@@ -76,7 +82,7 @@ class Specification:
             "resolv.conf": resolv_conf(domain),
         }
         for name, text in files.items():
-            (self._directory / name).write_text(text)
+            _update(self._directory / name, text)
         return [(str(self._directory / name), f"/etc/{name}", True) for name in files]
 
     def _environment(self, container: Manifest, image: Image) -> dict[str, str]:
@@ -138,7 +144,7 @@ class Specification:
             for name, text in self._files(projection).items():
                 if not (path / name).exists():
                     (path / name).touch(source["defaultMode"])
-                (path / name).write_text(text)
+                _update(path / name, text)
         self._apply_fs_group(path, 0o440)
         return path
 

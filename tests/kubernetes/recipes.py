@@ -1,0 +1,28 @@
+"""The code blocks of the manual's page on pods."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+import yaml
+
+from anchor.cli.usage import manual
+
+if TYPE_CHECKING:
+    from tests.kubernetes.rendering import Manifest
+
+_PAGE = (manual.DIRECTORY / "pods.md").read_text()
+BLOCKS: dict[str, str] = dict(re.findall(r"(?s)<!-- pods: (\w+) -->\n```\w+\n(.*?)\n```", _PAGE))
+
+
+def manifests(name: str) -> list[Manifest]:
+    """Return the recipe ``exec`` or ``sync``, or the latter with the page's ``signal``."""
+    if name != "signal":
+        return list(yaml.safe_load_all(BLOCKS[name]))
+    script, deployment = manifests("sync")
+    text, count = re.subn(r'urlopen\(".*/reload".*', BLOCKS["signal"], script["data"]["reload.py"])
+    assert count == 1
+    script["data"]["reload.py"] = text
+    deployment["spec"]["template"]["spec"] |= yaml.safe_load(BLOCKS["shared"])
+    return [script, deployment]
