@@ -422,6 +422,30 @@ tests:
               description: "`anchor.pyz rollout NAME` shows the error, the change and how to undo it."
       - {eval_time: 3m, alertname: AnchorRolloutFailed}
 
+  - name: a lasting pause alerts despite an election, and one that ends automatically does not
+    interval: 15s
+    input_series:
+      - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x60 0 0 1x100"}
+      - {series: 'anchor_server_has_leader{job="anchor", instance="b"}', values: "1x60 0x100"}
+      - series: 'anchor_rollout_paused{job="anchor", instance="a", rollout="rollouts/shop"}'
+        values: "1x130 stale"
+      - series: 'anchor_rollout_paused{job="anchor", instance="b", rollout="rollouts/shop"}'
+        values: "1x160"
+      - series: 'anchor_rollout_paused{job="anchor", instance="a", rollout="rollouts/mail"}'
+        values: "1x80 stale"
+    alert_rule_test:
+      - {eval_time: 20m, alertname: AnchorRolloutPaused}
+      - eval_time: 31m
+        alertname: AnchorRolloutPaused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, rollout: rollouts/shop}
+            exp_annotations:
+              summary: The rollout rollouts/shop has been paused for 30 minutes.
+              description: >-
+                `anchor.pyz rollout NAME` gives the reason. Repair or stop the host that it names,
+                or undo the change.
+      - {eval_time: 35m, alertname: AnchorRolloutPaused}
+
   - name: a vacancy alerts for as long as it lasts, also during an election
     interval: 15s
     input_series:

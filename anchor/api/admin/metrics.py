@@ -76,9 +76,10 @@ class MetricsHandler:
         counts, states = results["services"].get("counts", {}), (*STATES, REPLACED)
         samples = {(name, state): counts[name][state] for name in counts for state in states}
         yield family("service_instances", samples)
-        failed = results["rollouts"].get("failed", ())
-        names = (printable(each["name"], _MAX_LABEL_CHARACTERS) for each in failed)
-        yield family("rollout_failed", dict.fromkeys(names, 1))
+        for state in ("failed", "paused"):
+            rollouts = results["rollouts"].get(state, ())
+            names = (printable(each["name"], _MAX_LABEL_CHARACTERS) for each in rollouts)
+            yield family(f"rollout_{state}", dict.fromkeys(names, 1))
 
     def _http_metrics(self) -> Iterator[Family]:
         accounting = self._accounting

@@ -243,6 +243,11 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "1 for each failed rollout below rollouts/ that the caller may read; at most 20.",
             "rollout",
         ),
+        _gauge(
+            "rollout_paused",
+            "1 for each paused rollout below rollouts/ that the caller may read; at most 20.",
+            "rollout",
+        ),
     ),
     "HTTP": (
         _counter(

@@ -340,6 +340,24 @@ groups:
           description: >-
             `anchor.pyz rollout NAME` shows the error, the change and how to undo it.
 
+      # The pause after a crash or a kill ends automatically within 20 minutes.
+      - alert: AnchorRolloutPaused
+        expr: |
+          max by (job, rollout) (
+            last_over_time((  # spans an election
+              anchor_rollout_paused
+              and on (job, instance) anchor_server_has_leader == 1  # others may be out of date
+            )[1m:15s])
+          ) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The rollout {{ $labels.rollout }} has been paused for 30 minutes."
+          description: >-
+            `anchor.pyz rollout NAME` gives the reason. Repair or stop the host that it names, or
+            undo the change.
+
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m

@@ -70,6 +70,9 @@ def expect_pause(fleet, reason):
     assert reason in str(json.loads(fleet.rollout("--json")[1])["pauses"])
     report = run("doctor", "--json", ANCHOR_ENDPOINTS=fleet.endpoints[0]).stdout.decode()
     assert f"'{fleet.name}' is paused" in report
+    url = f"http://{fleet.endpoints[0]}/metrics"
+    with urllib.request.urlopen(url, timeout=60) as response:
+        assert f'anchor_rollout_paused{{rollout="{fleet.name}"}} 1' in response.read().decode()
 
 
 def served_by(port):

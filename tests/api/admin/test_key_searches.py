@@ -5,7 +5,7 @@ import re
 import pytest
 
 from anchor.api.admin import key_searches
-from anchor.conventions.rollouts import CURRENT, FAILED, Attempt, Status, digest_of, encode
+from anchor.conventions.rollouts import CURRENT, FAILED, WAITING, Attempt, Status, digest_of, encode
 from anchor.diagnostics import failed_rollouts
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
@@ -49,6 +49,15 @@ def test_a_scrape_needs_only_the_records_and_sees_no_other_rollout(app):
     ):
         app.store.commit(encode_put(b"rollouts/a/hosts/web1", encode(status).encode()))
         assert [failed(app, user) for user in ("all", "some", "none")] == [expected, [], []]
+
+
+def test_a_pause_is_reported_until_it_ends_but_the_wait_for_a_turn_is_not(app):
+    app.add_user("all", Permissions((prefix_range(b"rollouts/"),), sees_state=True))
+    for reason, expected in ("", []), ("web2 has crashed", ["b"]), ("", []):
+        status = Status("web1", WAITING, error=reason, prefixes=BAD)
+        app.store.commit(encode_put(b"rollouts/b/hosts/web1", encode(status).encode()))
+        text = app.request("all", "GET", "/metrics").text
+        assert re.findall(r'anchor_rollout_paused\{rollout="rollouts/(.*)"\} 1', text) == expected
 
 
 def test_labels_are_bounded_in_number_and_length(app):

@@ -42,6 +42,7 @@ NOT_EXERCISED = {
     "anchor_overload_heaviest_client",  # these two: tests/diagnostics/doctor/test_overload.py
     "anchor_overload_refusals",
     "anchor_rollout_failed",  # tests/api/admin/test_key_searches.py
+    "anchor_rollout_paused",  # the same
     "anchor_server_dead_members_removed",
     "anchor_server_id",
     "anchor_server_is_learner",
