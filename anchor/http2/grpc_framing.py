@@ -146,11 +146,12 @@ def parse_timeout(value: bytes) -> float | None:
 
 
 def trailers(status: Status, detail: str) -> Headers:
-    """Return the trailers that end a call."""
-    headers = [(b"grpc-status", b"%d" % status)]
-    if detail:
-        headers.append((b"grpc-message", quote(detail, safe=_UNESCAPED).encode()))
-    return headers
+    """Return the trailers that end a call.
+
+    As in etcd, they also have an empty message. Erlang's client eetcd waits for both fields.
+    """
+    message = quote(detail, safe=_UNESCAPED).encode()
+    return [(b"grpc-status", b"%d" % status), (b"grpc-message", message)]
 
 
 def parse_trailers(headers: Iterable[tuple[bytes, bytes]]) -> CallFailed | None:
