@@ -159,7 +159,7 @@ class MaintenanceService:
                 _, _, *numbers = unpack_header(record)
                 fields = _HASHED_FIELDS.pack(len(key), len(value), *numbers, record_lease(record))
                 checksum = zlib.crc32(value, zlib.crc32(fields + key, checksum))
-        return checksum
+        return checksum or 1  # JSON would omit the 0 of an empty store
 
 
 def _prepare(prepare: Callable[[], int], directory: object) -> int:

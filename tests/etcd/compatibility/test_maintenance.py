@@ -17,6 +17,8 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.system
 
 REQUESTS = [
+    pb.HashRequest(),  # of an empty store
+    pb.HashKVRequest(),
     *(pb.PutRequest(key=b"k", value=b"%d" % n) for n in range(5)),
     *(pb.HashKVRequest(revision=revision) for revision in (0, 3, 6, 7)),
     pb.CompactionRequest(revision=4, physical=True),
