@@ -380,7 +380,7 @@ def test_a_rejected_membership_change_reports_the_stores_reason(
         (b'{"addr": "h:1"}', '"id" is missing'),
         (b'{"id": "n2"}', '"addr" is missing'),
         (b'{"id": 2, "addr": "h:1"}', '"id" is not a string'),
-        (b'{"id": null, "addr": "h:1"}', '"id" is not a string'),
+        (b'{"id": null, "addr": "h:1"}', '"id" is missing'),
         (b'{"id": {"a": 1}, "addr": "h:1"}', '"id" is not a string'),
         (b'{"id": "n2", "addr": ["h:1"]}', '"addr" is not a string'),
         (b'{"id": "n2", "addr": "h:1", "voter": 1}', '"voter" is not a boolean'),

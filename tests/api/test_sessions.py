@@ -80,7 +80,7 @@ def test_a_ttl_may_be_from_one_second_to_one_day(client: TestClient, body: str, 
 @pytest.mark.parametrize(
     "body",
     [
-        "[]", "60", "null", "{", '{"ttl_seconds": "60"}', '{"ttl_seconds": null}',
+        "[]", "60", "null", "{", '{"ttl_seconds": "60"}', '{"ttl_seconds": []}',
         '{"ttl_seconds": true}', '{"ttl_seconds": 0.999}', '{"ttl_seconds": 0}',
         '{"ttl_seconds": -5}', '{"ttl_seconds": 86400.01}', '{"ttl_seconds": 1e999}',
         '{"ttl_seconds": NaN}', '{"ttl_seconds": 1%s}' % ("0" * 5000), '{"ttl": 60}',

@@ -74,12 +74,15 @@ def check_limits(text: bytes, label: str) -> None:
 
 
 def parse_json(body: bytes) -> object:
-    """Parse JSON that is within the limits and repeats no field; raises a Problem."""
+    """Parse JSON that is within the limits and repeats no field; raises a Problem.
+
+    A field that is null is omitted, because generated clients send null for a field that is unset.
+    """
     check_limits(body, "the body")
     try:
         return json.loads(
             body.decode("utf-8"),
-            object_pairs_hook=_reject_duplicates,
+            object_pairs_hook=_to_object,
             parse_float=_parse_number,
             parse_constant=_reject_constant,
         )
@@ -106,13 +109,13 @@ def check_object(parsed: object, fields: Mapping[str, type], label: str) -> dict
 _TYPE_NAMES = {str: "string", bool: "boolean", list: "list", float: "number", dict: "JSON object"}
 
 
-def _reject_duplicates(pairs: list[tuple[str, object]]) -> dict[str, object]:
+def _to_object(pairs: list[tuple[str, object]]) -> dict[str, object]:
     parsed = dict(pairs)
     if len(parsed) != len(pairs):
         counts = Counter(name for name, _ in pairs)
         duplicate = next(name for name, count in counts.items() if count > 1)
         raise bad_request(f"the field {_quote(duplicate)} appears twice")
-    return parsed
+    return {name: value for name, value in pairs if value is not None}
 
 
 def _parse_number(text: str) -> float:

@@ -4,7 +4,8 @@
   expires.
 - ``{"delete", "key_encoding"?}`` deletes a key.
 
-An encoding is ``utf-8`` (the default) or ``base64``. Empty lines are skipped.
+An encoding is ``utf-8`` (the default) or ``base64``. An optional field may be null. Empty lines are
+skipped.
 
 There may be millions of lines, so all lines that arrive together are parsed in one call, as a list.
 This is as strict as parsing them one by one. No object can span two lines, because every line break
@@ -44,6 +45,7 @@ _EXPECTED_FORMS = (
 )
 _PUT_FIELDS = {"key", "value", "key_encoding", "encoding", *ENDING_NAMES}
 _DELETE_FIELDS = {"delete", "key_encoding"}
+_UNSET = tuple((name, None) for name in _PUT_FIELDS - {"key", "value"})
 
 CHUNK_CHARACTERS = 512 << 10
 _UNCHECKED_BYTES = 128 << 10  # A block is longer only if it has a long line.
@@ -112,6 +114,7 @@ class NdjsonReader:
             (first, key), (second, value) = pairs
             if first == "key" and second == "value" and type(key) is type(value) is str:
                 return self._put(encode_utf8(key), encode_utf8(value))
+        pairs = tuple(each for each in pairs if each not in _UNSET)
         fields = dict(pairs)
         if len(fields) != len(pairs) or not all(type(value) is str for value in fields.values()):
             raise _invalid_fields(fields)

@@ -38,6 +38,33 @@ def commit(client: TestClient, **fields: object) -> Any:
     return response.json
 
 
+def test_a_null_field_counts_as_omitted(client: TestClient, store: NodeStore) -> None:
+    """Generated clients send null for the fields that the program has not set."""
+    comparison = {"key": "a", "prefix": None, "version": 0, "mod_revision": None, "value": None}
+    put = {"put": "a", "value": "1", "ttl": None, "session": None, "keep_ttl": None}
+    for succeeded in (True, False):
+        assert commit(client, if_=[comparison], then=[put], else_=None)["succeeded"] is succeeded
+    line = '{"key": "b", "value": "2", "encoding": null, "ttl": null}\n'
+    imported = client.simulate_post("/kv", body=line, content_type="application/x-ndjson")
+    assert imported.status_code == 200
+    assert (store.values[b"a"].value, store.values[b"b"].value) == (b"1", b"2")
+    assert client.simulate_post("/sessions", json={"ttl_seconds": None}).status_code == 201
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/txn", {"if": [{"key": "a", "value": None}]}),
+        ("/txn", {"if": [{"key": "a", "version": {">": None}}]}),
+        ("/txn", {"then": [{"put": "a", "value": None}]}),
+        ("/txn", {"then": [{"delete": None, "prefix": True}]}),
+        ("/compact", {"revision": None}),
+    ],
+)
+def test_null_does_not_stand_for_a_required_field(client: TestClient, path, body) -> None:
+    assert client.simulate_post(path, json=body).status_code == 400
+
+
 def test_only_one_transaction_creates_a_key(client: TestClient, store: NodeStore) -> None:
     """A missing key has version 0."""
     acquire = {
