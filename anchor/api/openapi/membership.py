@@ -46,11 +46,12 @@ PATHS = {
         ),
         "post": operation(
             "replaceMembers",
-            "Replace the members. The leader dials each new address.",
+            "Replace the members. The leader dials each new address. The body may also be the "
+            "list `members` alone.",
             {200: done("Exactly these are the members."), 422: _NOT_THERE, **_ERRORS},
             request_body=body(
                 content(
-                    {"oneOf": [ref("MemberChange"), _MEMBERS]},
+                    ref("MemberChange"),  # Java's generator fails on a union with the bare list.
                     {"members": [{"id": "node1", "addr": "127.0.0.1:9001"}, _NEW]},
                 )
             ),

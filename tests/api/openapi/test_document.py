@@ -114,6 +114,7 @@ def test_no_union_makes_a_generated_client_drop_fields():
         for alternative in schema.get("oneOf", []) + schema.get("anyOf", []):
             assert "properties" not in schema, "Go's constructor would omit the required fields"
             assert not alternative.get("additionalProperties"), "TypeScript would send an empty map"
+            assert "items" not in alternative, "Java's client would not compile"
 
 
 def test_a_response_that_offers_json_lists_it_first():
