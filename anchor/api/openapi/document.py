@@ -48,6 +48,7 @@ anchor is a strongly consistent key-value store. Any node serves any request.
 - Errors are `application/problem+json` with a stable `code`. Their `effect` says \
 whether a write was applied.
 - Later versions may add fields to responses. Unknown fields in requests are rejected.
+- In a request, a field that is `null` counts as omitted.
 - For `application/x-ndjson`, a schema describes one line of the body.
 - Every `GET` also accepts `HEAD`.
 
