@@ -43,7 +43,8 @@ _TABLE = {
     ".cli.options.loader": ".cli.options.etcd_flags",
     ".cli.options.options": "shlex .settings",
     ".cli.options.value_types": "decimal shlex .conventions.durations .conventions.units",
-    ".cli.parse.parser": ".cli.parse.dashboard .cli.parse.node .cli.usage.manual .settings",
+    ".cli.parse.parser":
+        ".cli.parse.dashboard .cli.parse.node .cli.usage.manual .cli.usage.search .settings",
     ".cli.parse.sources": ".security.x509",
     ".cli.remote.history": ".client.download .client.partial_listing",
     ".cli.run": ".cli.usage.manual",

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import base64
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal
 
 from anchor.client.core.arguments import path_of as path_of  # noqa: PLC0414 - released here
 from anchor.client.core.log_index import LogIndex
+from anchor.client.core.responses import bytes_of as bytes_of  # noqa: PLC0414 - released here
 from anchor.client.core.responses import json_object, parsing, revision_of
 from anchor.conventions.messages import split_run
 
@@ -175,13 +175,6 @@ def change_of(fields: dict[str, Any]) -> Change:
 
 def _key_in(fields: dict[str, Any]) -> bytes:
     return bytes_of(fields["key"], fields.get("key_encoding", "utf-8"))
-
-
-def bytes_of(text: Any, encoding: Any) -> bytes:  # noqa: ANN401 - any JSON value
-    """Decode a key or value from JSON. Raises ValueError."""
-    if not isinstance(text, str) or encoding not in {"utf-8", "base64"}:
-        raise ValueError(encoding)
-    return text.encode() if encoding == "utf-8" else base64.b64decode(text, validate=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, parsing, revision_of
+from anchor.client.core.responses import json_object, parsing, read_grants_in, revision_of
 from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.errors import Refused
 
@@ -95,37 +95,7 @@ def readable_values(
     return values, revision
 
 
-class ReadGrants(NamedTuple):
-    """The single keys and the prefixes that a user may read."""
-
-    keys: frozenset[bytes]
-    prefixes: tuple[bytes, ...]
-
-    def covers(self, key: bytes) -> bool:
-        """Return whether the user may read the key."""
-        return key in self.keys or key.startswith(self.prefixes)
-
-
-def read_grants(call: Callable[[Request, None], Response]) -> ReadGrants | None:
-    """Return what the user may read, or None if the node knows no user. Raises ClientError."""
-    response = call(Request("GET", "/whoami"), None)
-    with parsing(response):
-        permissions = json_object(response)["permissions"]
-        if permissions is None:
-            return None
-        keys, prefixes = (
-            [
-                bytes_of(grant[kind], grant.get("encoding", "utf-8"))
-                for grant in permissions["read"]
-                if kind in grant
-            ]
-            for kind in ("key", "prefix")
-        )
-        return ReadGrants(frozenset(keys), tuple(prefixes))
-
-
 def _may_read_part(call: Callable[[Request, None], Response], prefix: bytes) -> bool:
-    grants = read_grants(call)
-    names = () if grants is None else (*grants.keys, *grants.prefixes)
+    keys, prefixes = read_grants_in(call(Request("GET", "/whoami"), None))
     # If a grant covers the whole prefix instead, the plain request succeeds.
-    return any(name.startswith(prefix) for name in names)
+    return any(name.startswith(prefix) for name in (*keys, *prefixes))

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -19,7 +18,7 @@ from anchor.client import Refused
 from anchor.client.connections import JSON_CONTENT, ReadOnlyRequest
 from anchor.client.core.responses import UPGRADING, parsing
 from anchor.client.entries import bytes_of
-from anchor.client.partial_listing import read_grants, readable_pages
+from anchor.client.partial_listing import readable_pages
 from anchor.client.sync_io import run_sync
 from anchor.client.transactions import Key, outcome_of
 from anchor.conventions.effects import Effect
@@ -75,7 +74,7 @@ def check_plain_writes(
     """
     if ALLOW_PLAIN_SWITCH.flag in plan.switches:
         return
-    keys = filter(read_permission(client), read_keys())
+    keys = filter(client._read_permission(), read_keys())  # noqa: SLF001 - no public method
     first = list(islice(keys, _MAX_NAMED_KEYS + 1))
     found = _secrets_among(client, first) if len(first) <= _MAX_NAMED_KEYS else None
     if found is None:
@@ -87,19 +86,6 @@ def check_plain_writes(
         found = [key for key in (read_keys() if secrets else ()) if key in secrets]
     if found:
         raise plain_text_error(plan, found[0])
-
-
-def read_permission(client: Client) -> Callable[[bytes], bool]:
-    """Return a function that tells whether the user may read a key. Raises ClientError.
-
-    A check for encrypted values skips the other keys, because the audit log would record the
-    attempt to read them as a denial.
-    """
-    grants = None
-    if client._credentials is not None:  # noqa: SLF001 - not for applications
-        with suppress(Refused):  # An old node or a proxy may not serve that route.
-            grants = read_grants(client._call)  # noqa: SLF001 - likewise
-    return (lambda _key: True) if grants is None else grants.covers
 
 
 def _is_final(error: Refused) -> bool:

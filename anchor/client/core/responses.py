@@ -9,6 +9,7 @@ busy or down, it is an outage like any other, and a write may have reached the n
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import time
@@ -322,6 +323,31 @@ def json_object(response: Response) -> dict[str, Any]:
     if not isinstance(value, dict):
         raise not_anchor(response)
     return value
+
+
+def bytes_of(text: Any, encoding: Any) -> bytes:  # noqa: ANN401 - any JSON value
+    """Decode a key or value from JSON. Raises ValueError."""
+    if not isinstance(text, str) or encoding not in {"utf-8", "base64"}:
+        raise ValueError(encoding)
+    return text.encode() if encoding == "utf-8" else base64.b64decode(text, validate=True)
+
+
+def read_grants_in(response: Response) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
+    """Return the single keys and the prefixes that ``/whoami`` lists as readable.
+
+    Raises Refused (``not_anchor``), also if the caller has no permissions at all.
+    """
+    with parsing(response):
+        grants = json_object(response)["permissions"]["read"]
+        keys, prefixes = (
+            tuple(
+                bytes_of(each[kind], each.get("encoding", "utf-8"))
+                for each in grants
+                if kind in each
+            )
+            for kind in ("key", "prefix")
+        )
+        return keys, prefixes
 
 
 def mod_index_of(response: Response) -> int | None:

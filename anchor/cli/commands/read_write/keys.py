@@ -43,7 +43,6 @@ from anchor.cli.remote.secrets import (
     decrypted,
     encrypted,
     plain_text_error,
-    read_permission,
 )
 from anchor.cli.remote.shell_commands import arguments_for
 from anchor.cli.terminal.errors import fail, print_error, print_note
@@ -222,8 +221,9 @@ def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
 
 def _holds_secret(client: Client, key: bytes) -> bool:
     """Read the key, because the Raft log would keep the value of a write whose condition fails."""
+    may_read = client._read_permission()  # noqa: SLF001 - no public method
     try:
-        return read_permission(client)(key) and is_encrypted(client.get(key) or b"")
+        return may_read(key) and is_encrypted(client.get(key) or b"")
     except Refused as error:
         if error.status != 403:  # The user's permissions may be unknown.
             raise

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
@@ -13,12 +14,12 @@ from anchor.client.connections import ConnectionBroken, NotSent, Request
 from anchor.client.core.arguments import to_revision, to_wait, wrong_type
 from anchor.client.core.log_index import LogIndex
 from anchor.client.core.operations.base import BaseOperations
-from anchor.client.core.responses import TryAgain, json_object
-from anchor.client.core.retry import MEMBERS, STATUS, TimeBudget
+from anchor.client.core.responses import TryAgain, json_object, read_grants_in
+from anchor.client.core.retry import MEMBERS, STATUS, WHOAMI, TimeBudget
 from anchor.client.errors import ClientError, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from anchor.client.connections import Response
 
@@ -30,6 +31,8 @@ _READY = Request("GET", "/readyz")
 
 class ClusterOperations(BaseOperations):
     """A part of ``Operations``."""
+
+    _has_credentials: bool
 
     async def status(
         self, endpoint: str | None = None, *, timeout: float | None = None
@@ -154,6 +157,17 @@ class ClusterOperations(BaseOperations):
     async def _may_see_state(self, timeout: float | None = None) -> bool:
         """Return False if ``status`` would be denied, without causing that denial."""
         return await self._caller.may_see_state(partial(self._call, timeout=timeout))
+
+    async def _read_permission(self) -> Callable[[bytes], bool]:
+        """Return a function that is False for the keys whose reading would be denied.
+
+        A denial would appear in the audit log. It is still possible if the permissions are unknown.
+        """
+        if self._has_credentials:
+            with suppress(Refused):  # An old node or a proxy may lack the route.
+                keys, prefixes = read_grants_in(await self._call(WHOAMI, None))
+                return lambda key: key.startswith(prefixes) or key in keys
+        return lambda _key: True
 
     async def _send_once(self, endpoint: str, request: Request, seconds: float) -> Response:
         """Send a request to one endpoint, without retries."""
