@@ -56,16 +56,18 @@ class Reader:
         self.typed: list[str] = []
 
     def follow(self, heading: str) -> str:
-        """Run the next section, which must have this heading. Return its last output."""
+        """Run the next section, which must have this heading. Return its output."""
         found, commands = self.unread.pop(0)
         assert found == heading
+        outputs = []
         for command, shown in commands:
             started = time.monotonic()
             output = self.run(command)
             print(f"$ {command}\n{output}({time.monotonic() - started:.1f} s)")
             assert shown is None or output.strip() == shown.strip()
             self.typed.append(command)
-        return output
+            outputs.append(output)
+        return "".join(outputs)
 
     def run(self, command: str) -> str:
         """Run a command that must succeed, and return its output."""
@@ -162,7 +164,7 @@ def check_replacement(site: Site, reader: Reader) -> None:
     site.hosts[3].power_off()
     reader.run("./anchor.pyz put app/late written-without-host3 --timeout 2m")
     site.add_host(3)
-    reader.follow("Replacing a lost host")
+    assert "Install the other nodes" not in reader.follow("Replacing a lost host")
     assert findings(reader.run("./anchor.pyz doctor")) == set()
     assert reader.run("./anchor.pyz get app/late --endpoints host3:8001") == "written-without-host3"
 

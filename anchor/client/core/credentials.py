@@ -171,7 +171,8 @@ class Credentials:
     def _describe_verify_error(self, error: ssl.SSLCertVerificationError, address: str) -> str:
         if error.verify_code in _HOST_MISMATCH:
             host = host_and_port(address)[0]
-            return f"its certificate is not valid for {host}; use a host name that it lists"
+            hint = "use a name that it lists, or add this one with 'secure add'"
+            return f"its certificate is not valid for {host}; {hint}"
         if error.verify_code in _EXPIRED:
             return "its certificate has expired; see 'secure renew', and check this machine's clock"
         if error.verify_code not in _UNKNOWN_CA:

@@ -317,7 +317,7 @@ def _next_steps(settings: Settings, *, is_new: bool) -> list[str]:
         f"Log: journalctl -u {NAME}",
         f"Settings: edit {SETTINGS_FILE}, then run systemctl restart {NAME}",
     ]
-    if is_new and settings.bootstrap_expect:
+    if is_new and settings.bootstrap_expect and not settings.replace:
         lines.append("Install the other nodes too: the cluster bootstraps once all are running")
     return lines
 
