@@ -169,3 +169,14 @@ def test_a_put_with_a_token_works_behind_a_proxy_that_passes_only_keys(status):
     with FakeNode(lambda seen: written if seen.target.startswith("/kv/") else page) as proxy:
         done = run("put", "k", "v", ANCHOR_ENDPOINTS=proxy.endpoint, ANCHOR_TOKEN="plain_token")  # noqa: S106 - not a secret
         assert (done.returncode, "PUT" in proxy.methods) == (0, True), done.stderr
+
+
+@pytest.mark.parametrize("status", [200, 401, 404])
+def test_a_client_uses_the_status_behind_a_proxy_that_blocks_whoami(status):
+    page = Reply(status, body=b"<html>", headers={"Content-Type": "text/html"})
+    state = Reply(200, body=b'{"node_id": "n1", "leader_id": "n1", "role": "leader"}')
+    with (
+        FakeNode(lambda seen: page if seen.target == "/whoami" else state) as proxy,
+        Client(proxy.endpoint, token="plain_token") as client,  # noqa: S106 - not a secret
+    ):
+        assert [each["id"] for each in client.members()] == ["n1"]

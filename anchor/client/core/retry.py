@@ -255,7 +255,7 @@ class RetryingCaller:
         try:
             permissions = json_object(await send(WHOAMI)).get("permissions")
         except Refused as error:
-            if error.status == 401:
+            if error.code == "unauthenticated":
                 raise
             return True  # An old node or a proxy may lack the route.
         return not isinstance(permissions, dict) or permissions.get("state") is not False
