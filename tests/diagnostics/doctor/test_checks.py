@@ -276,7 +276,6 @@ def test_a_lost_node_of_a_local_cluster_returns_with_the_whole_cluster():
     assert len(plans_of(command)[0].nodes) == 3
 
 
-@pytest.mark.system
 @pytest.mark.parametrize(
     ("address", "flags"),
     [
@@ -299,6 +298,7 @@ def test_an_installed_node_gets_a_renewed_certificate_from_install():
         assert ("install --secure DIR" in finding.fix.advice) == needs_install
 
 
+@pytest.mark.system
 def test_another_host_is_started_with_its_own_names_and_only_on_its_data():
     cluster = Cluster("node1", reports_with({"node3": "unreachable"}, launches("process")))
     command = deployment_of(cluster).start("node3")
