@@ -55,7 +55,7 @@ PATHS = {  # the longest path that matches decides
     "tests/kubernetes": EXTENDED,
     "tests/kubernetes/test_chart.py": SYSTEM,
     "tests/kubernetes/test_members_job.py": SYSTEM,
-    "tests/kubernetes/test_recipes.py": DEFAULT,
+    "tests/kubernetes/test_recipes.py": SYSTEM,
     "tests/kubernetes/test_restore_script.py": SYSTEM,
     "tests/mutants/test_mutants.py": EXTENDED,
     "tests/packaging": EXTENDED,
