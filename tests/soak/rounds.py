@@ -315,6 +315,7 @@ def check_host(host: Host) -> list[str]:
 
 def has_unexpected_traceback(log: str) -> bool:
     """Return whether a log has a traceback other than that of a stop for a full or failing disk."""
-    disk_error = r"anchor\.storage\.errors\.(DiskFull|Sync|Storage)Error|OSError: \[Errno (5|28)\]"
+    storage_error = r"anchor\.storage\.errors\.(DiskFault|DiskFull|Sync|Storage)Error"
+    disk_error = rf"{storage_error}|OSError: \[Errno (5|28)\]"
     stop = rf'"the node stops because of this error".*\\n({disk_error})(?!.*Traceback)'
     return any("Traceback" in line and not re.search(stop, line) for line in log.splitlines())
