@@ -20,7 +20,7 @@ USER = "operator1"
 HOME = f"/home/{USER}"
 
 _EVERY_MACHINE = f"""
-tar -cC "$1" . | tar -xC / --keep-directory-symlink --skip-old-files
+tar -cC "$1" . | tar -xC / --no-same-owner --keep-directory-symlink --skip-old-files
 printf '127.0.0.1 localhost\\n' >/etc/hosts
 for n in 1 2 3; do echo "10.0.0.$n host$n"; done >>/etc/hosts
 useradd --create-home --password '*' {USER}
@@ -45,6 +45,7 @@ hostname "host$1"
 echo "127.0.1.1 host$1" | cat - /etc/hosts >/etc/hosts.new && mv /etc/hosts.new /etc/hosts
 ip link set eth0 address "02:00:00:00:00:0$1" up
 ip address add "10.0.0.$1/24" dev eth0
+chmod u+s /usr/bin/sudo  # CI changes the owner of its cached programs, which clears this bit.
 echo '{USER} ALL=(ALL) NOPASSWD: ALL' >>/etc/sudoers
 echo "$2" >{HOME}/.ssh/authorized_keys
 (umask 077 && echo "$3" >/etc/ssh/host_key)
