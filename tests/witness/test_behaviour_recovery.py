@@ -187,7 +187,7 @@ def test_discarding_an_entry_fences_the_witness(tmp_path):
         assert not survivor.lacks(["degraded"])
 
 
-def test_a_diverged_node_is_not_told_to_start_as_usual(tmp_path):
+def test_a_diverged_node_is_not_advised_to_start_as_usual(tmp_path):
     with running_pair(tmp_path, *SHORT_TIMEOUTS) as pair:
         survivor = pair.degrade(pair.nodes[0])
         survivor.kill_and_wait()

@@ -72,7 +72,8 @@ def test_members_that_are_down_and_a_lost_quorum(tmp_path):
         quorum = wait_for(one, "quorum", "fail", "only 1 of 3 voters")
         done = doctor(reversed(cluster.nodes))
         assert done.returncode == 1
-        assert done.stdout.startswith(b"FAIL  quorum")
+        findings = re.findall(rb"^(?:PASS|WARN|FAIL)  \w+", done.stdout, re.MULTILINE)
+        assert findings[-1] == b"FAIL  quorum"
         assert done.stdout.endswith(b"not checked: node2, node3\n")
 
         apply(quorum, cluster)
