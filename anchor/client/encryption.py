@@ -7,8 +7,10 @@ like any other value. No error of this module contains plain text or a private k
 from __future__ import annotations
 
 import os
+import re
 from base64 import b64decode, b64encode
 from functools import cache
+from io import BytesIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,13 +21,26 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _MAX_KEY_FILE_BYTES = 1 << 20
+_AGE_IDENTITY_PREFIX = "AGE-SECRET-KEY-1"
+_SSH_IDENTITY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]+-----", re.DOTALL)
+_SSH_KINDS = "an SSH key of type Ed25519 or RSA (2048 to 4096 bits)"
 
 
 def encrypt(plain: bytes, recipients: Iterable[str]) -> bytes:
     """Return the value to store, which the identity of any of these public keys decrypts."""
+    keys = list(map(parse_recipient, recipients))
+    return ENCRYPTION_MARKER + b64encode(_pyrage().encrypt(plain, keys))
+
+
+def parse_recipient(text: str) -> object:
+    """Return pyrage's object for a public key of age or SSH. Raises ValueError."""
     age = _pyrage()
-    keys = [age.x25519.Recipient.from_str(each) for each in recipients]
-    return ENCRYPTION_MARKER + b64encode(age.encrypt(plain, keys))
+    try:
+        return (age.x25519 if text.startswith("age1") else age.ssh).Recipient.from_str(text)
+    except age.RecipientError:
+        raise ValueError(
+            f"the key is damaged or unsupported; use a key from age-keygen, or {_SSH_KINDS}"
+        ) from None
 
 
 def decrypt(key: str | bytes, value: bytes, identity: str | os.PathLike[str] | None) -> bytes:
@@ -49,20 +64,24 @@ def _decrypt(value: bytes, identity: str | os.PathLike[str] | None) -> bytes:
             "(in Python, identity=) or ANCHOR_IDENTITY"
         )
     age, path = _pyrage(), Path(identity)
-    if "AGE-SECRET-KEY-1" in str(path).upper():
+    if _AGE_IDENTITY_PREFIX in str(path).upper() or "PRIVATE KEY-----" in str(path):
         raise ValueError("the identity must be the name of a file, not the private key itself")
     subject = f"identity {printable(str(path), 200)}"
     try:
         identities = _identities_in(path)
     except ValueError as error:
         raise ValueError(f"{subject}: {error}") from None
+    plain = BytesIO()
     try:
-        return bytes(age.decrypt(b64decode(value[len(ENCRYPTION_MARKER) :]), list(identities)))
+        # pyrage.decrypt is quadratic in the recipients: 20 times slower than this for 200.
+        file = BytesIO(b64decode(value[len(ENCRYPTION_MARKER) :]))
+        age.decrypt_io(file, plain, [each for _, each in identities])
     except (age.DecryptError, OSError, ValueError):
         raise ValueError(f"it was not encrypted for the {subject}, or is truncated") from None
+    return plain.getvalue()
 
 
-def _identities_in(path: Path) -> tuple[Any, ...]:
+def _identities_in(path: Path) -> list[tuple[str, object]]:
     is_file = os.path.isfile(path)  # noqa: PTH113 - Path.is_file can raise PermissionError
     return read_identities(path) if is_file else _read_pipe(path)
 
@@ -77,31 +96,49 @@ def decrypt_fully(key: bytes, value: bytes, identity: Path | None) -> bytes:
 def digest_key(identity: Path | None) -> bytes:
     """Return an HMAC key that only the holders of this identity have. Raises ValueError."""
     identities = _identities_in(identity or Path(os.environ.get("ANCHOR_IDENTITY", "")))
-    return " ".join(["anchor digest", *sorted(map(str, identities))]).encode()
+    return " ".join(["anchor digest", *sorted(text for text, _ in identities)]).encode()
 
 
 def read_key_file(path: Path) -> list[str]:
-    """Return the lines of a file of age keys, without its comments. Raises ValueError."""
+    """Return all lines of a file of keys, without comments and padding. Raises ValueError."""
     try:
         with path.open("rb") as file:
             text = file.read(_MAX_KEY_FILE_BYTES).decode("utf-8-sig", "replace")
     except OSError as error:
         raise ValueError(f"cannot read it: {error.strerror}") from None
-    return [line for line in map(str.strip, text.splitlines()) if line and line[0] != "#"]
+    return [line.partition("#")[0].strip() for line in text.splitlines()]
 
 
-def read_identities(path: Path) -> tuple[Any, ...]:
-    """Return the private keys in a file in the format of ``age-keygen``. Raises ValueError."""
-    age = _pyrage()
-    try:
-        identities = tuple(map(age.x25519.Identity.from_str, read_key_file(path)))
-    except age.IdentityError:
-        identities = ()
+def read_identities(path: Path) -> list[tuple[str, object]]:
+    """Return each private key in a file of age or SSH, as text and as pyrage's object.
+
+    Keys of other kinds, such as those of age's plugins, are skipped. Raises ValueError.
+    """
+    age, lines = _pyrage(), read_key_file(path)
+    identities: list[tuple[str, object]] = []
+    for number, line in enumerate(lines, 1):
+        if line.upper().startswith(_AGE_IDENTITY_PREFIX):
+            try:
+                identities.append((line.upper(), age.x25519.Identity.from_str(line)))
+            except age.IdentityError:
+                raise ValueError(f"line {number}: the private key is damaged") from None
+    problem = (
+        "not an age identity file; use the unencrypted output of age-keygen, the file of "
+        f"'anchor.pyz keygen', with a line that starts with {_AGE_IDENTITY_PREFIX}, or a private "
+        "SSH key"
+    )
+    for text in _SSH_IDENTITY.findall("\n".join(lines)):
+        try:
+            identities.append((text, age.ssh.Identity.from_buffer(text.encode())))
+        except age.IdentityError as error:
+            problem = f"the key is damaged or unsupported; use {_SSH_KINDS} in OpenSSH's format"
+            if "ENCRYPTED" in text or "must be decrypted" in str(error):
+                problem = (
+                    "the key has a passphrase, which anchor cannot ask for; use a key without "
+                    "one, such as a new key from 'anchor.pyz keygen'"
+                )
     if not identities:
-        raise ValueError(
-            "not an age identity file; use the unencrypted output of age-keygen, or the file of "
-            "'anchor.pyz keygen', with a line that starts with AGE-SECRET-KEY-1"
-        )
+        raise ValueError(problem)
     return identities
 
 

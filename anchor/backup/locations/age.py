@@ -47,7 +47,7 @@ def load_identities(path: Path) -> tuple[object, ...]:
     from anchor.client.encryption import read_identities  # noqa: PLC0415 - no node needs it
 
     try:
-        return read_identities(path)
+        return tuple(identity for _, identity in read_identities(path))
     except ValueError as error:
         raise DecryptionError(f"--identity {path}: {error}") from None
 

@@ -238,7 +238,7 @@ NODE_OPTIONS: tuple[Option, ...] = (
     Option("backup-continuous", "", value_types.boolean, _BACKUPS,
            "also archive every change there within 10 s, for point-in-time restore", "switch",
            setting="backup_continuous"),
-    Option("backup-recipient", "KEY", value_types.recipients, _BACKUPS,
+    Option("backup-recipient", "KEY", value_types.age_recipients, _BACKUPS,
            "encrypt backups to this age public key (age1...); may be repeated", "list",
            setting="backup_recipients"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
@@ -315,7 +315,7 @@ IDENTITY_OPTION = Option(
 )  # fmt: skip
 RECIPIENT_OPTIONS = (
     Option("recipient", "KEY", value_types.recipients, OWN,
-           "encrypt for this public key (age1...); may be repeated", "list"),
+           "encrypt for this public key (age1... or SSH); may be repeated", "list"),
     Option("recipients-file", "FILE", value_types.recipients_file, OWN,
            "encrypt for the public keys in this file, one per line"),
 )  # fmt: skip

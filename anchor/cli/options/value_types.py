@@ -356,6 +356,7 @@ class OneOf:
         return text.lower()
 
 
+_SSH_KEY_TYPES = ("ssh-", "ecdsa-", "sk-")  # pyrage rejects those that cannot encrypt
 _BECH32_ALPHABET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _BECH32_GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
 _SECRETS = re.compile(r"(?<=AGE-SECRET-KEY-)\S+|(?<=://)\S*:\S*(?=@)|(?<=\?)\S+=\S+", re.IGNORECASE)
@@ -403,24 +404,57 @@ def restore_point(text: str) -> object:
     return parse_point(text, now_ms=_END_OF_TIME_MS)
 
 
-def recipients(text: str) -> tuple[str, ...]:
+def age_recipients(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated age public keys."""
-    keys = tuple(dict.fromkeys(_items(text)))
-    for key in keys or ("",):
-        if "AGE-SECRET-KEY-" in key.upper():
-            raise ValueError("this is a private key; use the public key from 'age-keygen -y FILE'")
-        if not re.fullmatch(f"age1[{_BECH32_ALPHABET}]{{58}}", key):
-            raise ValueError("expected a public key from age-keygen: age1 and 58 more characters")
-        if not _has_valid_checksum(key):
-            raise ValueError(f"the key that ends in {key[-6:]} has a typo; copy it again")
-    return keys
+    return tuple(dict.fromkeys(map(_age_recipient, _items(text) or [""])))
+
+
+def recipients(text: str) -> tuple[str, ...]:
+    """Parse one or more comma-separated public keys of age or SSH."""
+    return tuple(dict.fromkeys(map(_recipient, _items(text) or [""])))
 
 
 def recipients_file(text: str) -> tuple[str, ...]:
-    """Read the age public keys in the file with this name."""
+    """Read the public keys in the file with this name. An error names its line."""
     from anchor.client.encryption import read_key_file  # noqa: PLC0415 - rarely needed
 
-    return recipients(",".join(read_key_file(directory(text))))
+    keys: list[str] = []
+    for number, line in enumerate(read_key_file(directory(text)), 1):
+        # The comment of an SSH key may contain commas.
+        items = [line] if line.startswith(_SSH_KEY_TYPES) else _items(line)
+        try:
+            keys += map(_recipient, items)
+        except ValueError as error:
+            raise ValueError(f"line {number}: {error}") from None
+    if not keys:
+        raise ValueError("the file has no public key")
+    return tuple(dict.fromkeys(keys))
+
+
+def _recipient(key: str) -> str:
+    """Return the key, without the comment if it is an SSH key."""
+    if "PRIVATE KEY-----" in key:
+        raise ValueError("this is a private key; use the public key from 'ssh-keygen -y -f FILE'")
+    if not key.startswith(_SSH_KEY_TYPES):
+        return _age_recipient(key)
+    from anchor.client.encryption import parse_recipient  # noqa: PLC0415 - rarely needed
+
+    key = " ".join(key.split()[:2])
+    try:
+        parse_recipient(key)
+    except ImportError as error:
+        raise ValueError(str(error)) from None
+    return key
+
+
+def _age_recipient(key: str) -> str:
+    if "AGE-SECRET-KEY-" in key.upper():
+        raise ValueError("this is a private key; use the public key from 'age-keygen -y FILE'")
+    if not re.fullmatch(f"age1[{_BECH32_ALPHABET}]{{58}}", key):
+        raise ValueError("expected a public key from age-keygen: age1 and 58 more characters")
+    if not _has_valid_checksum(key):
+        raise ValueError(f"the key that ends in {key[-6:]} has a typo; copy it again")
+    return key
 
 
 def _has_valid_checksum(key: str) -> bool:

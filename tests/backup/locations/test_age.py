@@ -74,7 +74,7 @@ def test_wrong_key_and_damage_are_told_apart(key, tmp_path):
 @pytest.mark.parametrize("text", ["", "age1public", "AGE-SECRET-KEY-1TYPO"])
 def test_invalid_identity_file_is_not_quoted(tmp_path, text):
     (tmp_path / "key").write_text(text)
-    with pytest.raises(age.DecryptionError, match="not an age identity file") as caught:
+    with pytest.raises(age.DecryptionError, match=r"not an age identity|line 1") as caught:
         age.load_identities(tmp_path / "key")
     assert "TYPO" not in str(caught.value)
 
