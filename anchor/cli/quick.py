@@ -162,7 +162,7 @@ def _write(node: _Node, method: bytes, key: bytes, value: bytes) -> int:
     # A node without a leader would hold the write, whose outcome would then be unknown.
     if node.request(b"GET", _READY)[0] != 200:
         raise DeclinedError
-    if value:  # A ready node is up to date, so this check needs no round of consensus.
+    if method == b"PUT":  # A ready node is up to date, so this check needs no round of consensus.
         if node.has_token:
             _require_readable(node, key)
         status, body = node.request(b"GET", key_target(key).encode(), b"X-Consistency: stale\r\n")

@@ -19,6 +19,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.system
 
 FULL = "--timeout=10s"  # the fast path declines any flag but --endpoints
+SECRET = quick.ENCRYPTED_PREFIX + b"Cg=="
 SLOW_IMPORTS = {"anchor.client", "anchor.cli.parse", "dataclasses", "re", "socket", "ssl", "typing"}
 
 
@@ -53,6 +54,25 @@ def test_both_paths_give_the_same_result(node, words):
         full.stdout,
         full.stderr,
     )
+
+
+@pytest.mark.parametrize(
+    "old", [SECRET, b'"%b"' % SECRET, b"plain"], ids=["secret", "typed", "plain"]
+)
+@pytest.mark.parametrize(
+    "words",
+    [("put", ""), ("put", "plain"), ("put", SECRET + b"Cg=="), ("del",), ("get",)],
+    ids=["put-empty", "put-plain", "put-secret", "del", "get"],
+)
+def test_both_paths_guard_a_secret_alike(node, old, words):
+    variables = {"ANCHOR_ENDPOINTS": node.url, "ANCHOR_IDENTITY": os.devnull}
+    outcomes = []
+    with Client(node.url) as client:
+        for flags in ([], [FULL]):
+            client.put("guarded", old)
+            done = run(words[0], "guarded", *words[1:], *flags, **variables)
+            outcomes.append((done.returncode, done.stdout, done.stderr, client.get("guarded")))
+    assert outcomes[0] == outcomes[1]
 
 
 @pytest.mark.parametrize("line", ["get a/1", "get none", "put k v", "del k", "ls a/"])
