@@ -71,6 +71,8 @@ class RunSubcommand:
     """The switches that were given, such as ``--prefix``."""
     command: tuple[str, ...] = ()
     """The command after ``--``, for the subcommands that run one."""
+    recipients_path: Path | None = None
+    """The ``recipients-file`` of a client's file, which does not itself request encryption."""
     notes: tuple[str, ...] = ()
     """How times without a zone were read."""
     idempotency_key: str = field(default="", compare=False)

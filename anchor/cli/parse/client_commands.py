@@ -14,7 +14,12 @@ from anchor.cli.options.options import (
 )
 from anchor.cli.options.value_types import restore_point
 from anchor.cli.parse.actions import Plan, RunSubcommand, Show, UsageErrors
-from anchor.cli.parse.sources import Sources, client_sources, credential_variables
+from anchor.cli.parse.sources import (
+    Sources,
+    apply_configured_recipients,
+    client_sources,
+    credential_variables,
+)
 from anchor.cli.parse.subcommands import (
     JSON_SUBCOMMANDS,
     SUBCOMMANDS,
@@ -48,6 +53,8 @@ def parse(name: str, arguments: Sequence[str], environ: Mapping[str, str], progr
         return Show(subcommand_help(program, help_of(name)))
     # An invalid variable is an error only for the subcommands that use it.
     sources = client_sources(flags, environ, connection_options(subcommand), problems)
+    if subcommand.needs_recipients(flags):
+        apply_configured_recipients(sources, flags)
     line = CommandLine(program, name, arguments, environ, flags, problems)
     problems += _errors(line, subcommand)
     if problems:
@@ -62,6 +69,7 @@ def parse(name: str, arguments: Sequence[str], environ: Mapping[str, str], progr
         },
         switches=flags.switches,
         command=command,
+        recipients_path=sources.recipients_path,
         notes=sources.point_notes(options),
         warnings=(*unknown_variables(environ), *_wildcard_warnings(line, subcommand, sources)),
     )

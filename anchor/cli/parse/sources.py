@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from anchor.cli.options import value_types
 from anchor.cli.options.loader import (
     Flags,
     OptionValue,
@@ -26,6 +27,7 @@ from anchor.cli.options.options import (
     DASHBOARD_OPTIONS,
     IDENTITY_OPTION,
     NODE_OPTIONS,
+    RECIPIENT_OPTIONS,
     SUBCOMMAND_OPTIONS,
     TOKEN_VARIABLE,
     Option,
@@ -45,7 +47,11 @@ DEFAULT_PORT = 7001
 """Gives the HTTP port 8001, which is the default endpoint of the subcommands."""
 
 _CLIENT_CONFIG = CONFIG_OPTION._replace(name=setting_name(CLIENT_CONFIG_VARIABLE))
-_CLIENT_SETTINGS = {each.name: each for each in (*SUBCOMMAND_OPTIONS, IDENTITY_OPTION)}
+# Only the path, because most subcommands must work without the file.
+_RECIPIENTS_PATH = RECIPIENT_OPTIONS[1]._replace(parse=value_types.directory)
+_CLIENT_SETTINGS = {
+    each.name: each for each in (*SUBCOMMAND_OPTIONS, IDENTITY_OPTION, _RECIPIENTS_PATH)
+}
 
 
 @dataclass(slots=True)
@@ -56,6 +62,7 @@ class Sources:
     problems: list[str] = field(default_factory=list)
     all_read: bool = True  # if not, a seemingly missing option may be in the unreadable input
     variables: dict[str, str] = field(default_factory=dict)  # to set because of a client's file
+    recipients_path: Path | None = None  # from a client's file
 
     @property
     def has_default_endpoints(self) -> bool:
@@ -132,6 +139,8 @@ def client_sources(
     if is_client_file:
         unused = {each.name for each in SUBCOMMAND_OPTIONS if each not in options}
         values = _client_settings(path, table, problems, {*flags.options, *unused})
+        sources.recipients_path = Sources(values).get(_RECIPIENTS_PATH.name)
+        values.pop(_RECIPIENTS_PATH.name, None)
         if not is_flag:
             problems += [
                 f"{variable} contradicts {label}; unset one of them, or pass the file as --config"
@@ -144,6 +153,23 @@ def client_sources(
         sources.variables[CLIENT_CONFIG_VARIABLE] = ""
         sources.variables["ANCHOR_ENDPOINTS"] = ",".join(sources.get("endpoints", ()))
     return sources
+
+
+def apply_configured_recipients(sources: Sources, flags: Flags) -> None:
+    """Treat the ``recipients-file`` of a client's file as a flag, unless a flag names recipients.
+
+    This is only for a command that cannot work without recipients. If the setting made every
+    ``put`` encrypt, programs without an identity could no longer read their ordinary settings.
+    """
+    path = sources.recipients_path
+    if path is None or any(each.name in flags.options for each in RECIPIENT_OPTIONS):
+        return
+    given = OptionValue(None, f"recipients-file {printable(str(path), 255)}")
+    try:
+        given = given._replace(value=value_types.recipients_file(str(path)))
+    except ValueError as error:
+        sources.add_problem(f"{given.label}: {error}")
+    sources.given[_RECIPIENTS_PATH.name] = flags.options[_RECIPIENTS_PATH.name] = given
 
 
 def _client_settings(

@@ -221,6 +221,8 @@ class Subcommand(NamedTuple):
     switches: tuple[Option, ...] = ()
     check: Callable[[CommandLine], Iterable[str]] = lambda _: ()
     """Yields the usage errors that the other fields cannot express."""
+    needs_recipients: Callable[[Flags], bool] = lambda _: False
+    """Whether the ``recipients-file`` of a client's file stands in for the flag."""
     choices: tuple[str, ...] = ()
     """The operands that completion offers."""
     is_read: bool = False

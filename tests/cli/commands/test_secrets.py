@@ -212,6 +212,17 @@ def test_edit_needs_both_keys_and_converts_a_plain_value(shell, client, key, ann
     assert opened(client, key, ann) == b"plain"
 
 
+def test_edit_takes_the_configured_recipients_only_for_a_secret(shell, client, key, ann, tmp_path):
+    (tmp_path / "client.toml").write_text('identity = "ann"\nrecipients-file = "team"')
+    edit = partial(shell, "edit", key, "--config=client.toml", VISUAL='echo ! >> "$1"; true')
+    assert b"team: cannot read it" in edit().stderr
+    (tmp_path / "team").write_text(ann.public)
+    assert edit().returncode == 0
+    assert opened(client, key, ann) == SECRET + b"!"
+    client.put(key, "plain")
+    assert (edit().returncode, client.get(key)) == (0, b"plain!")
+
+
 def test_reencrypt_keeps_a_concurrent_write(anchor, client, app, key, ann, bob, monkeypatch):
     def save_late(*arguments):
         monkeypatch.setattr(secrets, "save_edit", save_edit)

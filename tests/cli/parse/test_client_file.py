@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
+from anchor.client.encryption import new_key_pair
 from tests.cli.parse.support import node, plan, usage_errors
 
 PRODUCTION = {
@@ -103,3 +104,16 @@ def test_node_file_replaces_the_inherited_file_and_is_optional_with_endpoints(fi
     path.write_text("http-port = 5")
     parsed = plan(f"get k --config {path}", ANCHOR_CLIENT_CONFIG=str(file))
     assert parsed.variables == (("ANCHOR_CLIENT_CONFIG", ""), ("ANCHOR_ENDPOINTS", "localhost:5"))
+
+
+def test_recipients_apply_only_where_they_are_required(file):
+    file.write_text('recipients-file = "team.txt"')
+    config, ours, theirs = f"--config {file}", new_key_pair()[1], new_key_pair()[1]
+    for line in ("put k v", "import f", "edit k", "get k"):  # although the file is missing
+        assert not plan(f"{line} {config}").recipients
+    (error,) = usage_errors(f"reencrypt a/ {config}")
+    assert "team.txt: cannot read it" in error
+    assert plan(f"reencrypt a/ {config} --recipient {theirs}").recipients == {theirs}
+    (file.parent / "team.txt").write_text(ours)
+    assert plan("reencrypt a/", ANCHOR_CLIENT_CONFIG=str(file)).recipients == {ours}
+    assert not plan(f"put k v {config}").recipients

@@ -125,5 +125,6 @@ SUBCOMMANDS = {
         examples=("anchor.pyz reencrypt app/ --identity key.txt --recipients-file team.txt",),
         page="secrets", options=(IDENTITY_OPTION, *RECIPIENT_OPTIONS, MESSAGE_OPTION),
         check=_check_reencrypt, has_prefix=True, what_to_check="the log",
+        needs_recipients=lambda _: True,
     ),
 }  # fmt: skip

@@ -15,12 +15,14 @@ import signal
 import subprocess
 import sys
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.agent.runner.command import SHELL, require_shell
 from anchor.cli.commands.read_write.keys import check_key
 from anchor.cli.options.options import IDENTITY_OPTION, MESSAGE_OPTION, RECIPIENT_OPTIONS
+from anchor.cli.options.value_types import recipients_file
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.remote.secrets import decrypted, encrypted
 from anchor.cli.terminal.errors import fail, print_error, print_note
@@ -59,7 +61,9 @@ def edit(client: Client, plan: RunSubcommand) -> int:
     key = os.fsencode(plan.operands[0])
     try:
         editor, original = _find_editor(), client.get(key)
-        was_encrypted, is_secret = is_encrypted(original or b""), bool(plan.recipients)
+        if was_encrypted := is_encrypted(original or b""):
+            plan = _with_configured_recipients(plan)
+        is_secret = bool(plan.recipients)
         if was_encrypted and not is_secret:
             reason = "the value is encrypted, so edit needs --recipient or --recipients-file"
             return fail(f"edit {plan.operands[0]}", reason, PRECONDITION_FAILED)
@@ -77,6 +81,16 @@ def edit(client: Client, plan: RunSubcommand) -> int:
     except _NotSavedError as error:
         return fail(f"edit {plan.operands[0]}", str(error), error.code)
     return print_ok()
+
+
+def _with_configured_recipients(plan: RunSubcommand) -> RunSubcommand:
+    if plan.recipients or plan.recipients_path is None:
+        return plan
+    try:
+        recipients = recipients_file(str(plan.recipients_path))
+    except ValueError as error:
+        raise _NotSavedError(f"recipients-file {plan.recipients_path}: {error}") from None
+    return replace(plan, options={**plan.options, "recipients-file": recipients})
 
 
 def edit_for_dashboard(
