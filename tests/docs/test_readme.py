@@ -1,4 +1,4 @@
-"""The README's commands work as typed, with the default ports, also after the leader is killed."""
+"""The README and the getting-started page work as typed, also after the leader is killed."""
 
 from __future__ import annotations
 
@@ -33,10 +33,13 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("curl"), reason="needs curl"),
 ]
 
+START = README.parent / "anchor/manual/start.md"
+
 
 def commands(heading: str) -> list[str]:
-    """Return the shell commands below a heading of the README."""
-    section = README.read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
+    """Return the shell commands below a heading of the README or the getting-started page."""
+    text = README.read_text() + START.read_text()
+    section = text.partition(f"# {heading}\n")[2].partition("\n#")[0]
     blocks = re.findall(r"^```sh\n(.*?)\n```$", section, re.MULTILINE | re.DOTALL)
     assert blocks, heading
     return "\n".join(blocks).splitlines()
@@ -139,31 +142,30 @@ def check_transcripts(shell: list[str], page: Path) -> None:
 
 
 def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[str]) -> None:
-    start = README.parent / "anchor/manual/start.md"
-    begin = re.findall(r"^```sh\n(.*?)\n```$", start.read_text(), re.MULTILINE | re.DOTALL)
+    begin = *commands("Building the file"), *commands("Starting a cluster on one machine")
     assert " && ".join(begin) == start_command()
     check_transcripts(shell, README)
     check_usage(shell, voters_up=3)
     export = [*shell, "./anchor.pyz export"]
     before = subprocess.check_output(export).splitlines()
-    check_transcripts(shell, start)  # on the README's data, which must stay as it is
+    check_transcripts(shell, START)  # on the README's data, which must stay as it is
     after = subprocess.check_output(export).splitlines()
     assert after == [b'{"key":"app/mode","value":"live"}', *before]
     # `top` covers only the last minute, and the commands above can take longer.
     subprocess.run([*shell, "curl -fs" + " localhost:8001/kv/greeting" * 50], check=True)
-    usage, busiest, *_ = run_all(shell, "Diagnose a problem")
+    usage, busiest, *_ = run_all(shell, "Diagnosing a problem")
     assert "greeting" in usage
     assert "greeting" in busiest
-    transferred, _, value, members = run_all(shell, "Kill the leader")
+    transferred, _, value, members = run_all(shell, "Killing the leader")
     assert "node3" in transferred
-    assert value == "myvalue"
+    assert value == "live"
     assert re.search(r"^node[12] +leader ", members, re.MULTILINE), members
     check_usage(shell, voters_up=2)
 
 
 def test_nodes_started_one_by_one_form_one_cluster(empty_shell: list[str], tmp_path: Path) -> None:
     with ExitStack() as stack:
-        for port, line in enumerate(commands("Start the nodes one by one"), start=8001):
+        for port, line in enumerate(commands("Starting the nodes one by one"), start=8001):
             stack.enter_context(running(empty_shell, line, tmp_path / f"{port}.log"))
             ready = f"./anchor.pyz ready --wait 1m --endpoints localhost:{port}"
             subprocess.run([*empty_shell, ready], check=True)

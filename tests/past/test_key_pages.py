@@ -19,7 +19,7 @@ def values(client, prefix):
     return {each.key.decode().removeprefix(prefix): each.value for each in client.items(prefix)}
 
 
-def test_readme(page, shell, admin):
+def test_readme(page, shell):
     prefixes = "hello", "mykey", "greeting", "nightly/", "web/"
     shell.log_in_with("ann", *prefixes, "services/web/", "instance-states/services/web/")
     page.replay("Quick start")
@@ -38,18 +38,28 @@ def test_readme(page, shell, admin):
     with page.running("register web") as output:
         eventually("it is registered", lambda: "registered 127.0.0.1:8080" in output())
         assert "127.0.0.1:8080" in page.run("pyz services")
-    usage = page.run("pyz du")
-    assert ("greeting" in usage, "app/" in usage) == (True, False)
-    for _ in range(20):
-        admin.get("greeting")
-    assert "greeting" in page.run("top --once")
 
     shell.log_in("prometheus")
     with shell.terminal(page.take("dashboard")) as terminal:
         terminal.shows("3 of 3 voters up")
         terminal.type("q")
         assert terminal.end() == 0
-    assert "greeting" not in page.run("pyz slow")
+
+
+def test_start(page, shell, past, admin):
+    admin.put("private/key", "the user may not read this")
+    shell.log_in_with("app", "nightly/")
+    page.replay("Taking the first steps")
+    denials = re.findall(rb'denied [^"]*', past.nodes[0].request("GET", "/events")[2])
+    assert not denials
+    usage = page.run("pyz du")
+    assert ("app/" in usage, "private/" in usage) == (True, False)
+    for _ in range(20):
+        admin.get("app/mode")
+    assert "app/mode" in page.run("top --once")
+
+    shell.log_in("prometheus")
+    assert "app/mode" not in page.run("pyz slow")
     assert "3 of 3 voters" in page.run("doctor")
 
     shell.log_in("admin")
@@ -58,17 +68,10 @@ def test_readme(page, shell, admin):
     assert values(admin, "") == before
     assert "node3" in page.run("leader transfer")
     page.run("kill -9")
-    assert page.run("get mykey") == "myvalue"
+    assert page.run("get app/mode") == "live"
     members = page.run("members")
     assert sorted(re.findall(r"^node\d", members, re.MULTILINE)) == ["node1", "node2", "node3"]
     assert re.search(r"node[12] +leader", members)
-
-
-def test_start(page, shell, past):
-    shell.log_in_with("app", "nightly/")
-    page.replay("Taking the first steps")
-    denials = re.findall(rb'denied [^"]*', past.nodes[0].request("GET", "/events")[2])
-    assert not denials
 
 
 def test_keys(page, shell, admin):
