@@ -137,6 +137,7 @@ def test_membership(page, shell, past):
     shell.run(f"./anchor.pyz ready --wait 2m --endpoints {unused.url}")
     page.run("/join")
     past.wait_until_healthy()
+    assert page.run("member add") == "OK"
     assert len(json.loads(page.run("/status"))["peers"]) == 3
     past.nodes.append(learner)
     learner.start()
@@ -145,6 +146,7 @@ def test_membership(page, shell, past):
     shell.variables["ANCHOR_ENDPOINTS"] = learner.url
     assert members(shell) == ["node3", "node4", "node5"]
     page.run("/remove", {"host1": "host3"})
+    assert page.run("member remove") == "OK"
     assert members(shell) == ["node3", "node5"]
     shell.run("./anchor.pyz put app/flag moved")
     past.wait_until_archived()
