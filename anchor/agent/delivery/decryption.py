@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
     from anchor.agent.delivery.source import Input
 
+_KEPT_INPUTS = 3
+
 
 class Secret(bytes):
     """A decrypted value. It compares as its plain text, and a cache writes ``stored`` instead."""
@@ -24,21 +26,47 @@ class Secret(bytes):
     stored: bytes
 
 
+class PlainTexts:
+    """The secrets of the latest inputs by their ciphertext, so that each is decrypted only once.
+
+    One input is not enough, because a rollout renders both the newest keys and those that it holds.
+    """
+
+    def __init__(self) -> None:
+        self._inputs: list[dict[bytes, bytes]] = []
+
+    def find(self, stored: bytes) -> bytes | None:
+        """Return the plain text of a stored value, if it is known."""
+        return next((each[stored] for each in self._inputs if stored in each), None)
+
+    def keep(self, secrets: dict[bytes, bytes]) -> None:
+        """Record the secrets of one input, and evict those of the least recently used one."""
+        others = [each for each in self._inputs if each != secrets]
+        self._inputs = [secrets, *others][:_KEPT_INPUTS]
+
+
 def decrypted(
-    keys: Input, identity: Path | None, decode: Callable[[bytes], bytes] = bytes
+    keys: Input,
+    identity: Path | None,
+    decode: Callable[[bytes], bytes] = bytes,
+    known: PlainTexts | None = None,
 ) -> Input:
     """Return the keys for a renderer, and for nothing else. Raises DeliveryError."""
     if not keys.encrypted_names:
         return keys
+    known, secrets = known or PlainTexts(), {}
     prefixes = {prefix: dict(values) for prefix, values in keys.prefixes.items()}
     for name in keys.encrypted_names:
         prefix, stored = keys.key_of(name).removesuffix(name), keys.keys[name]
-        try:
-            plain = decrypt_fully(single_key_of(prefix) or prefix + name, stored, identity)
-        except DecryptionError as error:
-            raise DeliveryError(str(error)) from None
+        if (plain := known.find(stored)) is None:
+            try:
+                plain = decrypt_fully(single_key_of(prefix) or prefix + name, stored, identity)
+            except DecryptionError as error:
+                raise DeliveryError(str(error)) from None
+        secrets[stored] = plain
         prefixes[prefix][name] = secret = Secret(decode(plain))
         secret.stored = stored
+    known.keep(secrets)
     return replace(keys, prefixes=prefixes)
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.agent.delivery.decryption import decrypted, publishable
+from anchor.agent.delivery.decryption import PlainTexts, decrypted, publishable
 from anchor.agent.delivery.files import explained
 from anchor.agent.delivery.reconciler import Reconciler
 from anchor.agent.delivery.survivor import ContentKeptError
@@ -59,6 +59,7 @@ class FileTarget:
 
     def __post_init__(self) -> None:
         self._path = self.journal.destination.path
+        self._plain_texts = PlainTexts()
         # What has failed for new content, and has yet to succeed for the previous content.
         self._has_check_failed = self._has_write_failed = False
 
@@ -74,7 +75,7 @@ class FileTarget:
         if not (keys.keys or self.allows_empty or keys.may_be_empty):
             reason = f"there are no keys, so {self._path} stays as it is"
             raise NoKeysError(f"{reason}; --allow-empty would write it without any")
-        return self.render(decrypted(keys, self.identity))
+        return self.render(decrypted(keys, self.identity, known=self._plain_texts))
 
     def change_for(self, keys: Input) -> Callable[[], None] | None:
         content = self._content_for(keys)

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.agent.delivery.decryption import decrypted
+from anchor.agent.delivery.decryption import PlainTexts, decrypted
 from anchor.agent.delivery.fallback import Cache, is_denied, last_valid_keys, require_response
 from anchor.agent.delivery.process_target import ProcessReconciler, ProcessTarget
 from anchor.agent.delivery.source import read_input, warn_of_empty
@@ -150,20 +150,24 @@ def _survivor(
     return survivor
 
 
-def _variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
+def _variables(
+    plan: RunSubcommand, keys: Input, known: PlainTexts | None = None
+) -> dict[str, bytes]:
     """Return the variables, if the command can start with them. Raises DeliveryError."""
     if TYPED_SWITCH.flag in plan.switches:
         keys = replace(keys, prefixes=as_text(keys).prefixes)
-    return _text_variables(plan, keys)
+    return _text_variables(plan, keys, known)
 
 
-def _text_variables(plan: RunSubcommand, keys: Input) -> dict[str, bytes]:
+def _text_variables(
+    plan: RunSubcommand, keys: Input, known: PlainTexts | None = None
+) -> dict[str, bytes]:
     """Like ``_variables``, if the unencrypted values are already decoded, as in the cache."""
     if not keys.keys and "--allow-empty" not in plan.switches:
         raise DeliveryError("there are no keys; --allow-empty runs the command without any")
     if keys.encrypted_names:  # Otherwise nothing is imported.
         decode = value_as_text if TYPED_SWITCH.flag in plan.switches else bytes
-        keys = decrypted(keys, plan.options.get("identity"), decode)
+        keys = decrypted(keys, plan.options.get("identity"), decode, known)
     keep_case = KEEP_CASE_SWITCH.flag in plan.switches
     return variables_of(keys, plan.options.get("allow", ()), plan.command, keep_case=keep_case)
 
@@ -181,7 +185,7 @@ def _supervise(
     )
     seconds = (plan.seconds("min-uptime") or MIN_UPTIME_SECONDS) if rollout else 0.0
     target = ProcessTarget(
-        server_of(plan), partial(_variables, plan), supervisor, reporter,
+        server_of(plan), partial(_variables, plan, known=PlainTexts()), supervisor, reporter,
         trial_seconds=seconds, check=plan.options.get("check", ""), cache=cache,
         identity=plan.options.get("identity"),
     )  # fmt: skip
