@@ -6,22 +6,24 @@ the history with the rollout's records, and the clients' files, temporary files 
 
 import hashlib
 import json
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from contextlib import ExitStack
 
 import pytest
 
+from anchor.backup.segments import decode_segment, parse_segment_name
 from anchor.client.encryption import encrypt
 from tests.agent.delivery.fleets import Fleet
 from tests.backup.locations.keys import new_identity
-from tests.cli.processes import run
+from tests.cli.processes import COMMAND, run
+from tests.cluster.backups.support import await_archived
 from tests.cluster.processes import running_cluster
+from tests.support.markers import MARKER, files_in, places_with_marker
 from tests.support.waiting import eventually
+from tests.tui.pty_terminal import Terminal
 
 pytestmark = pytest.mark.system
 
-MARKER = b"Zq7MarkerOfASecret"
-ENCODINGS = MARKER, MARKER.hex().encode(), *(b64encode(MARKER[n : n + 15]) for n in range(3))
 OWN, TO_OWN = "--identity=own", "--recipients-file=recipients"
 PRINT = "--", "printenv", "V"
 SERVER = 'echo "start $1 $V" >> log; while kill -0 $PPID; do sleep 0.05; done'
@@ -73,16 +75,6 @@ def site(cluster, tmp_path, monkeypatch):
     assert places_with_marker(files_in(tmp_path) | site.outputs) == site.delivered
 
 
-def files_in(directory):
-    paths = [path for path in directory.rglob("*") if path.is_file()]
-    assert paths
-    return {str(path.relative_to(directory)): path.read_bytes() for path in paths}
-
-
-def places_with_marker(contents):
-    return {name for name, data in contents.items() if any(each in data for each in ENCODINGS)}
-
-
 def test_the_subcommands_store_and_show_only_ciphertext(site):
     since = site.put("plain")
     site.run("put", site.key, TO_OWN, stdin=MARKER)
@@ -117,6 +109,46 @@ def test_a_put_that_lacks_its_recipients_leaves_no_plain_text_on_a_node(tmp_path
         site.run("put", site.key, stdin=MARKER, code=4)
         site.run("put", site.key, MARKER, code=4)
     assert not places_with_marker(files_in(tmp_path))
+
+
+def test_watch_and_the_dashboard_show_only_ciphertext(site):
+    since = site.put("plain")
+    site.plant()
+    variables = {
+        "ANCHOR_ENDPOINTS": site.endpoints[0],
+        "ANCHOR_IDENTITY": str(site.directory / "own"),
+    }
+    watch = "watch", site.key, f"--since={since}"
+    piped = "bash", "-c", 'exec "$@" > >(cat)', "bash", *COMMAND  # JSON instead of text
+    for command, shown in ((COMMAND, "(encrypted)"), (piped, "anchor-age-v1:")):
+        with Terminal(*watch, command=command, size=(500, 30), **variables) as terminal:
+            terminal.shows(shown)
+        site.outputs["watch", shown] = terminal.written
+    with Terminal("dashboard", **variables) as terminal:
+        terminal.shows("leads")
+        terminal.type(f":get {site.key}\n")
+        terminal.shows("encrypted")
+    site.outputs["dashboard"] = terminal.written + terminal.text.encode()
+
+
+def test_a_continuous_backup_has_only_ciphertext(tmp_path):
+    (archive := tmp_path / "archive").mkdir()
+    flags = f"--backup-to={archive}", "--backup-continuous"
+    with running_cluster(tmp_path, 1, *flags) as cluster, ExitStack() as stack:
+        site = Site(cluster, tmp_path, stack)
+        await_archived(cluster.nodes[0])  # The next write goes to a segment.
+        site.run("put", site.key, TO_OWN, stdin=MARKER)
+        site.run("put", site.key, MARKER, code=4)
+        await_archived(cluster.nodes[0])
+        stored = site.client.get(site.key)
+    log = b"".join(  # Segments are compressed.
+        entry.payload
+        for name, content in files_in(archive).items()
+        if name.startswith("segments/")
+        for entry in decode_segment(parse_segment_name(name), content).entries
+    )
+    assert stored in log
+    assert not places_with_marker(files_in(tmp_path) | {"log": log})
 
 
 def editor(command):

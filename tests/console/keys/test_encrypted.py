@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
+from anchor.client.encryption import encrypt, new_key_pair
 from tests.console.keys.store import editor, go, press, put, start_editing, submit, value_of
 from tests.support.ciphertexts import ENCRYPTED, ROTATED
+from tests.support.markers import MARKER, places_with_marker
 
 
 @pytest.fixture
@@ -17,6 +19,19 @@ def node(cluster):
 def expect_question(page, button="Save", consent="Save it anyway"):
     press(page, button)
     expect(page.get_by_label(consent)).to_be_focused()
+
+
+def test_no_page_has_the_plain_text_of_a_secret(tabs, node):
+    key = "encrypted/marker"
+    revision = put(node, key, encrypt(MARKER, [new_key_pair()[1]]))
+    page = tabs.open(node, f"keys?key={key}")
+    expect(page.locator(".keys-toolbar")).to_contain_text("Encrypted")
+    seen = {"keys": page.content().encode()}
+    go(page, f"history?revision={revision}")
+    expect(page.locator(".diff")).to_contain_text("encrypted")
+    seen["history"] = page.content().encode()
+    seen["storage"] = page.evaluate("JSON.stringify([localStorage, sessionStorage])").encode()
+    assert not places_with_marker(seen)
 
 
 def test_typed_text_reaches_no_node_without_consent(tabs, node):
