@@ -69,6 +69,12 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
     if not totals.keys:
         print(f"Nothing to {request.subcommand}.")
         return OK
+    if plan.restored_secrets:  # age does not reveal whether the recipients differ.
+        print_error(
+            f"warning: this restores {counted(plan.restored_secrets, 'encrypted value')} with the "
+            "recipients of that time; if they have changed since, run reencrypt afterwards, or "
+            "new hosts cannot decrypt and removed ones can"
+        )
     if request.is_dry_run:
         print_note(f"dry run: {_UNCHANGED}")
         return OK

@@ -107,6 +107,8 @@ class Plan:
         self.skipped = 0
         self.exposed_key = b""
         """A key whose encrypted value a step replaces with plain text, if there is one."""
+        self.restored_secrets = 0
+        """The number of steps that bring back an earlier encrypted value."""
         self._file = tempfile.SpooledTemporaryFile(MEMORY_BYTES)  # noqa: SIM115 - see __exit__
         self._offsets = array("Q")
         self._last_found = -1
@@ -130,6 +132,8 @@ class Plan:
         else:
             old = difference.old
             self.add(difference.key, None if old is None else old.value, difference.new)
+            if old is not None and is_encrypted(old.value):
+                self.restored_secrets += 1
 
     def add(
         self,
