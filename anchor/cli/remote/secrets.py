@@ -1,6 +1,6 @@
 """Encrypts and decrypts values as a subcommand's flags specify, and guards against plain text.
 
-The recipients come only from flags. If the cluster supplied them, a node could add its own.
+The recipients come only from the user. If the cluster supplied them, a node could add its own.
 :mod:`anchor.client.encryption` is imported only once a value needs it.
 """
 
@@ -16,22 +16,20 @@ from anchor.cli.terminal.errors import SecretError
 from anchor.cli.terminal.output import ERROR, PRECONDITION_FAILED
 from anchor.client import Refused
 from anchor.client.connections import JSON_CONTENT, ReadOnlyRequest
-from anchor.client.core.responses import UPGRADING, parsing
-from anchor.client.entries import bytes_of
-from anchor.client.partial_listing import readable_pages
+from anchor.client.core.responses import UPGRADING
 from anchor.client.sync_io import run_sync
 from anchor.client.transactions import Key, outcome_of
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import is_encrypted
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
-_MAX_NAMED_KEYS = 4096  # For more, their common prefix is listed.
-_BATCH_KEYS = 64
+_BATCH_KEYS = 128  # the most operations that a transaction may have
+_GROUP_KEYS = 32 * _BATCH_KEYS
 
 
 def plain_text_error(plan: RunSubcommand, key: bytes) -> SecretError:
@@ -70,22 +68,19 @@ def check_plain_writes(
 ) -> None:
     """Raise SecretError if one of the keys is encrypted, as far as the user may read them.
 
-    ``read_keys`` returns the keys that will get plain text, and may be called twice.
+    ``read_keys`` returns the keys that will get plain text. No other value is read.
     """
     if ALLOW_PLAIN_SWITCH.flag in plan.switches:
         return
-    keys = filter(client._read_permission(), read_keys())  # noqa: SLF001 - no public method
-    first = list(islice(keys, _MAX_NAMED_KEYS + 1))
-    found = _secrets_among(client, first) if len(first) <= _MAX_NAMED_KEYS else None
-    if found is None:
-        prefix = os.path.commonprefix(first) or b""  # noqa: RUF071 - not paths
-        for key in keys:
-            while not key.startswith(prefix):
-                prefix = prefix[:-1]
-        secrets = set(_encrypted_keys(client, prefix))
-        found = [key for key in (read_keys() if secrets else ()) if key in secrets]
-    if found:
-        raise plain_text_error(plan, found[0])
+    may_read = client._read_permission()  # noqa: SLF001 - no public method
+    keys = filter(may_read, read_keys())
+    while group := list(islice(keys, _GROUP_KEYS)):
+        prefix = os.path.commonprefix(group) or b""  # noqa: RUF071 - not paths
+        if len(group) > _BATCH_KEYS and may_read(prefix) and _is_empty(client, prefix):
+            continue  # A first load needs one request for the group, instead of 32.
+        for start in range(0, len(group), _BATCH_KEYS):
+            if found := _secrets_among(client, group[start : start + _BATCH_KEYS]):
+                raise plain_text_error(plan, found[0])
 
 
 def _is_final(error: Refused) -> bool:
@@ -93,31 +88,33 @@ def _is_final(error: Refused) -> bool:
     return error.status in {400, 403, 404, 405, 413, 414, 422} or error.code == UPGRADING
 
 
-def _secrets_among(client: Client, keys: list[bytes]) -> list[bytes] | None:
-    """Return the encrypted ones, or None if a batch of them is denied or too large."""
-    found = []
+def _is_empty(client: Client, prefix: bytes) -> bool:
     try:
-        for start in range(0, len(keys), _BATCH_KEYS):
-            reads = {"then": [Key(key).get() for key in keys[start : start + _BATCH_KEYS]]}
-            request = ReadOnlyRequest("POST", "/txn", json.dumps(reads).encode(), JSON_CONTENT)
-            response = run_sync(client._operations._call(request, None))  # noqa: SLF001 - ``txn`` counts as a write
-            entries = (each.entry for each in outcome_of(response).results)
-            found += [entry.key for entry in entries if entry and is_encrypted(entry.value)]
+        return not client.keys(prefix, limit=1).entries
     except Refused as error:
         if not _is_final(error):
             raise
-        return None
-    return found
+        return False
 
 
-def _encrypted_keys(client: Client, prefix: bytes) -> Iterator[bytes]:
-    pages = readable_pages(client, "/kv", prefix, "linearizable", lambda: None, values=b"true")
+def _secrets_among(client: Client, keys: list[bytes]) -> list[bytes]:
+    """Return the encrypted ones. If the batch is denied or too large, read one key at a time."""
+    reads = {"then": [Key(key).get() for key in keys]}
+    request = ReadOnlyRequest("POST", "/txn", json.dumps(reads).encode(), JSON_CONTENT)
     try:
-        for response, page in pages:
-            with parsing(response):
-                for entry in page["entries"]:
-                    if is_encrypted(bytes_of(entry["value"], entry["encoding"])):
-                        yield bytes_of(entry["key"], entry["key_encoding"])
+        response = run_sync(client._operations._call(request, None))  # noqa: SLF001 - ``txn`` counts as a write
     except Refused as error:
         if not _is_final(error):
             raise
+        return [key for key in keys if _is_readable_secret(client, key)]
+    entries = (each.entry for each in outcome_of(response).results)
+    return [entry.key for entry in entries if entry and is_encrypted(entry.value)]
+
+
+def _is_readable_secret(client: Client, key: bytes) -> bool:
+    try:
+        return is_encrypted(client.get(key) or b"")
+    except Refused as error:
+        if not _is_final(error):
+            raise
+        return False

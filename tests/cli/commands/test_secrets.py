@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 from base64 import b64decode, b64encode
 from functools import partial
@@ -12,6 +13,7 @@ import pytest
 from anchor.cli import quick
 from anchor.cli.commands.access import secrets
 from anchor.client import DecryptionError
+from anchor.client.core.operations import Operations
 from anchor.client.editing import save_edit
 from anchor.client.encryption import decrypt, encrypt
 from anchor.conventions.text import ENCRYPTED_PREFIX, ENCRYPTION_MARKER, is_encrypted
@@ -156,6 +158,42 @@ def test_plain_text_replaces_a_secret_only_on_request(shell, client, app, ann, t
     assert client.revision_at("now") == revision
     assert shell(*words, "--allow-plain", stdin=large).returncode == 0
     assert client.get(key) == (large or b"plain")
+
+
+@pytest.mark.parametrize("line", ["undo {revision}", "revert {key} --to {before}"])
+def test_taking_back_new_recipients_warns_before_it_writes(anchor, client, key, bob, line):
+    before = client.revision_at("now")
+    revision = client.put(key, encrypt(SECRET, [bob.public])).revision
+    words = line.format(key=key, before=before, revision=revision).split()
+    assert "run reencrypt" in anchor(*words, "--dry-run").err
+    done = anchor(*words, "--yes")
+    assert (done.code, "restores 1 encrypted value " in done.err) == (0, True)
+    client.put(f"{key}-hint", "plain")
+    revision = client.put(f"{key}-hint", "other").revision
+    assert "reencrypt" not in anchor("undo", revision, "--yes").err
+
+
+@pytest.mark.parametrize(("count", "size_bytes"), [(5000, 0), (7, 3 << 20)], ids=["many", "large"])
+def test_the_guard_reads_only_the_keys_that_are_written(
+    anchor, client, app, key, tmp_path, monkeypatch, count, size_bytes
+):
+    names = [f"{app}new/{number}" for number in range(count)]
+    for name in names if size_bytes else ():
+        client.put(name, bytes(size_bytes))
+    file = tmp_path / "in.jsonl"
+    file.write_text(
+        "".join(json.dumps({"key": each, "value": ""}) + "\n" for each in [*names, key])
+    )
+    targets, call = [], Operations._call
+
+    def record(self, request, *rest, **options):
+        targets.append(request.path)
+        return call(self, request, *rest, **options)
+
+    monkeypatch.setattr(Operations, "_call", record)
+    assert f"{key} is encrypted" in anchor("import", file).err
+    assert all(re.search(r"limit=1\b", each) for each in targets if "prefix=" in each)
+    assert 0 < targets.count("/txn") <= 8  # The first 4,096 keys are in an empty prefix.
 
 
 @pytest.mark.parametrize("old", [b"", b"zebra", b"anchor-age-v1:x", ENCRYPTED_PREFIX[:-1] + b"y"])
