@@ -26,7 +26,7 @@ TABLES = {  # the formatter of each published section
     "workloads": tables.rates,
     "failover": tables.gaps,
     "clients": tables.waits,
-    "availability": availability.summary,
+    "availability": availability.published,
     "footprint": tables.values,
     "distance": tables.latencies,
     "overload": overload.tabulate,
@@ -36,7 +36,8 @@ MARKED = re.compile(r"(<!-- measured: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.DO
 
 def blocks() -> dict[str, str]:
     """Return the text for each marker whose results exist."""
-    found = {"summary": _summary()}
+    all_setups = (setup for section in TABLES for _, setup in saved.load(section))
+    found = {"summary": _summary(), "machine": tables.machine(all_setups)}
     for section, tabulate in TABLES.items():
         if not (entries := saved.load(section)):
             continue
@@ -44,7 +45,8 @@ def blocks() -> dict[str, str]:
         caption = tables.origin(rows, setups)
         found[section] = f"{tabulate(rows)}\n\n{caption}"
         if section == "workloads":
-            found["costs"] = f"{tables.costs(rows)}\n\n{caption}"
+            found["costs"] = tables.costs(rows)
+            found["groups"] = f"{tables.groups(rows)}\n\n{caption}"
     return found
 
 

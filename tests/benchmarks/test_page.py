@@ -33,12 +33,18 @@ def test_the_published_figures_are_those_of_the_saved_results():
     assert markers == page.blocks().keys()
 
 
-def test_the_table_shows_medians_and_the_geometric_mean():
+def test_the_table_shows_medians_and_their_ratio():
     assert tables.rates(ROWS).splitlines()[2:] == [
         "| Put | 4 | 12,300 | 1,540 | 7.99 | 8.00 to 56.00 |",
         "| List | 4 | 1.00 | 2.00 | 0.50 | 0.50 to 3.50 |",
-        "| **Mean of the writes** | | | | **7.99** | |",
-        "| **Mean of the reads** | | | | **0.50** | |",
+    ]
+
+
+def test_a_group_has_the_geometric_mean_and_the_extremes_of_its_ratios():
+    rows = compared("put", 8, 1), compared("update", 1, 2), compared("list", 1, 2)
+    assert tables.groups(rows).splitlines()[2:] == [
+        "| Writes | 2 | 2.00 | 0.50 | 8.00 |",
+        "| Reads | 1 | 0.50 | 0.50 | 0.50 |",
     ]
 
 
@@ -91,10 +97,9 @@ def test_latencies_have_a_column_for_each_round_trip():
     ]
 
 
-def test_a_caption_names_the_version_the_commit_and_the_machine():
+def test_a_caption_names_the_versions_and_the_runs():
     assert " ".join(tables.origin(ROWS, [SETUP]).split()) == (
-        "Measured with anchor 1.2.3 (development build `abc1234`) against etcd 3.5.0 in 3 runs "
-        "of 2 s, on 2 cores of Abacus."
+        "Measured with anchor 1.2.3 against etcd 3.5.0 in 3 runs of 2 s."
     )
 
 

@@ -55,22 +55,37 @@ def label(row: Row) -> str:
 
 
 def origin(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
-    """State what was measured, for how long, and on which machine."""
+    """State which versions were measured, and for how long."""
     has_etcd = any(ETCD in row.samples for row in rows)
     etcd = f" against etcd {listed(setup.etcd for setup in setups)}" if has_etcd else ""
     runs = listed((setup.runs for setup in setups), "or")
     length = ""
     if "rate" in rows[0].samples[OURS][0]:
         length = f" of {listed((f'{setup.seconds:g}' for setup in setups), 'or')} s"
-    builds = listed(f"{setup.version} (development build `{setup.commit}`)" for setup in setups)
+    versions = listed(setup.version for setup in setups)
     return paragraph(
-        f"Measured with anchor {builds}{etcd} in {runs} run{'s' * (runs != '1')}{length}, on "
-        f"{listed(setup.machine for setup in setups)}."
+        f"Measured with anchor {versions}{etcd} in {runs} run{'s' * (runs != '1')}{length}."
     )
 
 
+def machine(setups: Iterable[Setup]) -> str:
+    """State on which machines the measurements ran."""
+    machines = listed((setup.machine for setup in setups), "or")
+    return paragraph(f"The measurements ran on {machines}.")
+
+
+def groups(rows: Sequence[Row]) -> str:
+    """Tabulate the mean ratio of each group of workloads, with its lowest and highest."""
+    lines = []
+    for group, mean in means(rows).items():
+        ratios = [row.ratio() for row in rows if row.name in GROUPS[group]]
+        figures = (f"{each:.2f}" for each in (mean, min(ratios), max(ratios)))
+        lines.append([group.capitalize(), len(ratios), *figures])
+    return table(["Group", "Workloads", "Mean ratio", "Lowest", "Highest"], lines)
+
+
 def rates(rows: Sequence[Row]) -> str:
-    """Tabulate the rates, their ratios with the range of the runs, and the geometric means."""
+    """Tabulate the rates, and their ratios with the range of the runs."""
     lines = [
         [
             row.title,
@@ -81,8 +96,6 @@ def rates(rows: Sequence[Row]) -> str:
         ]
         for row in rows
     ]
-    for group, mean in means(rows).items():
-        lines.append([f"**Mean of the {group}**", "", "", "", f"**{mean:.2f}**", ""])
     text = table(["Per second", "Clients", OURS, ETCD, "Ratio", "Range"], lines)
     for row in rows:
         if row.name == "mixed":
