@@ -6,6 +6,12 @@ arrival is no loss: it shows what the node predicted, and not what waiting would
 A gRPC call usually states its timeout. An HTTP request does not, so the age at which the last
 client left is the flow's *observed timeout*. Programs with different timeouts may share a flow,
 though. So if one request outlasts that timeout, only clients that leave even later count.
+
+Suppose that clients leave after 1 s. A request whose turn comes between 0.6 and 1.2 s is then
+deferred until 1.2 s. If its client is still there, it runs, and its flow is not refused on arrival
+for 5 s. If all clients leave, the flow may queue for only 0.2 s. That allowance grows until a few
+requests repeat the test, about every 4 s. If the clients of one flow have different timeouts, the
+longest one counts, so refusals begin about 5 s later and more requests time out.
 """
 
 from __future__ import annotations

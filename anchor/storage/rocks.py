@@ -53,7 +53,10 @@ _MEBIBYTE = 1 << 20
 
 
 class Sizes(NamedTuple):
-    """Memtable, table and compaction sizes. They bound the temporary disk space in use."""
+    """Memtable, table and compaction sizes. They bound the temporary disk space in use.
+
+    A flush of both memtables must fit into the reserve (:mod:`anchor.storage.disk_space`).
+    """
 
     state_buffer_bytes: int
     log_buffer_bytes: int
@@ -108,6 +111,11 @@ LARGE = ORDINARY._replace(
 """For large disks with enough memory.
 
 The log takes a sixth less CPU time for entries from 20 KB on. A buffer of 32 MiB saves no more.
+
+Freeing the space of dropped entries rewrites those that remain. While entries are dropped every few
+seconds, ``log_postponed_tables`` therefore frees them only about every 256 MiB. A compaction of the
+history and low disk space free them at once. A half-random value then costs the log 1.6 times its
+size: once in the write-ahead log, and once compressed in a table.
 """
 # Measured: the peak temporary space of a slice compaction, as a multiple of the slice.
 SLICE_SPACE_FACTOR = 1.5

@@ -46,6 +46,8 @@ class ClientListener(Acceptor):
 
     Beyond ``max_sockets``, connections wait in the kernel, so that file descriptors remain.
     While ``is_behind`` says that established connections wait, each iteration sets up only one.
+    Otherwise, if thousands of hosts started together, the handshakes of the later ones could delay
+    the renewals of the earlier ones until their leases expired.
     """
 
     def __init__(
