@@ -32,6 +32,7 @@ def test_delivery(page, shell, admin):
         revision = page.run("log files/").splitlines()[-1].split()[0]
         shell.confirm(page.take("undo", {"42": revision}))
         wait_for("workers = 1", lambda: shell.read("shop.toml"))
+    page.replay("Keeping a file current")
     page.replay("Choosing a format")
 
     shell.log_in("shop")
