@@ -66,8 +66,8 @@ TASKS = {
         Entry("read_write.txn", "txn [FILE]", "run an atomic, conditional transaction"),
     ),
     "Load and save": (
-        Entry("import_export", "import FILE", "write many keys from a file or a directory"),
-        Entry("import_export", "export [FILE]", "write keys to a file or a directory"),
+        Entry("load_save.imports", "import FILE", "write many keys from a file or a directory"),
+        Entry("load_save.exports", "export [FILE]", "write keys to a file or a directory"),
     ),
     "Configure programs": (
         Entry("configure.exec", "exec PREFIX... -- COMMAND...",

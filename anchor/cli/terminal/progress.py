@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Self
 from anchor.conventions.units import format_size
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Iterator
     from typing import TextIO
 
 REDRAW_SECONDS = 0.1
@@ -74,6 +74,12 @@ class Progress(StatusLine):
         if self._is_terminal and self._clock() >= self._next_redraw_at:
             self._next_redraw_at = self._clock() + REDRAW_SECONDS
             self.show(self._line())
+
+    def counting(self, blocks: Iterable[bytes]) -> Iterator[bytes]:
+        """Yield the blocks, and record each as transferred."""
+        for block in blocks:
+            self.add(len(block))
+            yield block
 
     def _line(self) -> str:
         rate = f"{format_size(int(self._bytes / max(self._clock() - self._started_at, 0.001)))}/s"

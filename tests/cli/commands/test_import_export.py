@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.commands import import_export
+from anchor.cli.commands.load_save import exports, imports
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
 from anchor.formats import text
@@ -28,7 +28,7 @@ DONE = json_reply({"lines_done": 3, "deleted": 0})
 @pytest.fixture(autouse=True)
 def _small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Use blocks of slightly more than three lines."""
-    monkeypatch.setattr(import_export, "BLOCK_BYTES", 80)
+    monkeypatch.setattr(imports, "BLOCK_BYTES", 80)
 
 
 def bad_line(number: int) -> Reply:
@@ -42,7 +42,7 @@ def import_file(node: FakeNode, file: Path) -> None:
     """Run ``import`` in this process, without its search for encrypted values."""
     plan = RunSubcommand("import", (str(file),), switches=frozenset({"--allow-plain"}))
     with Client(node.endpoint, timeout=60, sessions=False) as client:
-        import_export.import_lines(client, plan)
+        imports.import_lines(client, plan)
 
 
 def test_file_is_sent_in_order_in_blocks_of_whole_lines(
@@ -193,7 +193,7 @@ def test_export_file_appears_only_when_complete(tmp_path: Path) -> None:
         Client(node.endpoint, timeout=1) as client,
         pytest.raises(Unreachable, match="the response is incomplete"),
     ):
-        import_export.export(client, RunSubcommand("export", (str(file),)))
+        exports.export(client, RunSubcommand("export", (str(file),)))
     assert file.read_bytes() == LINES
     assert list(tmp_path.iterdir()) == [file]
 

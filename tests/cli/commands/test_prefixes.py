@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from anchor.cli.commands.import_export import PrefixDetector
+from anchor.cli.commands.load_save.exports import PrefixDetector
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.client import Client

@@ -13,7 +13,7 @@ from itertools import count
 
 import pytest
 
-from anchor.cli.commands import import_export
+from anchor.cli.commands.load_save import imports
 from anchor.client import Client, Key
 from tests.cli.processes import COMMAND, environment
 from tests.cli.undo.keys import load, state
@@ -179,7 +179,7 @@ def test_signal_does_not_wait_for_a_batch_that_hangs(anchor, client, app, proxy,
 @pytest.fixture
 def import_by_line(anchor, proxy, app, tmp_path, monkeypatch):
     """Imports one key for each letter, each in its own batch, and returns the printed undo."""
-    monkeypatch.setattr(import_export, "BLOCK_BYTES", 1000)
+    monkeypatch.setattr(imports, "BLOCK_BYTES", 1000)
 
     def run(letters):
         pairs = ((app + key, str(number) * 1000) for number, key in enumerate(letters))
