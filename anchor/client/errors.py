@@ -119,6 +119,7 @@ class DecryptionError(ClientError):
     def __init__(self, key: bytes, reason: str) -> None:
         super().__init__(f"cannot decrypt the key {_quote(key)}: {reason}")
         self.key = key
+        self.detail = reason  # without the key
 
 
 class PreconditionFailed(ClientError):  # noqa: N818 - reads better in an except

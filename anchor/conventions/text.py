@@ -59,3 +59,14 @@ def joined(parts: Iterable[str]) -> str:
 def is_encrypted(value: bytes) -> bool:
     """Return whether a value has the format of :mod:`anchor.client.encryption`."""
     return value.startswith(ENCRYPTED_PREFIX)
+
+
+def embedded_secret_warning(key: bytes, value: bytes) -> str | None:
+    """Return a warning if a value is not encrypted itself, but has an encrypted value inside."""
+    if ENCRYPTED_PREFIX not in value or is_encrypted(value):
+        return None
+    return (
+        f"{printable(key.decode(errors='replace'), 100)} has an encrypted value inside a list or "
+        "other text, which programs get as ciphertext; give the secret its own key, or encrypt "
+        "the whole value"
+    )

@@ -8,6 +8,7 @@ import pytest
 import yaml
 
 from tests.etcd.servers import running_etcd
+from tests.support.programs import conda
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.extended
@@ -228,18 +229,44 @@ def test_etcd(page, shell, admin):
 
 
 def test_secrets(page, shell, admin):
-    shell.log_in_with("ann", "shop/")
+    shell.log_in_with("ann", "shop/", "billing/", "mail/")
     shell.run("printf db1 > password")
     page.run("keygen my.key")
     page.run("keygen shop.key")
-    page.run("put shop/db/password")
-    assert page.run("get shop/db/password") == "db1"
+    page.run("POOL=20")
+    page.run("pyz encrypt")
+    apply = page.take("import shop.env")
+    shell.run(apply)
+    assert page.run("pyz decrypt") == "db1"
+    assert page.run("reencrypt --file").endswith("1 value is re-encrypted")
+    assert "Changed 1 key " in shell.run(apply)
+    assert page.run("exec shop/") == "db1"
+
+    page.run("put mail/password")
+    assert page.run("get mail/password") == "db1"
     shell.run(f"VISUAL='sed -i s/1/2/' {page.take('edit')}")
-    assert page.run("reencrypt").endswith("1 value is re-encrypted")
-    assert page.run("exec shop/") == "db2"
-    admin.put("shop/api/token", "plain")
-    page.run("get shop/api/token")
+    assert page.run("reencrypt mail/").endswith("1 value is re-encrypted")
+    assert shell.run("./anchor.pyz get mail/password --identity shop.key") == "db2"
+    admin.put("mail/token", "plain")
+    page.run("get mail/token")
     shell.log_in("admin")
     page.run("compact", {"--erase": "--erase --yes"})
-    assert admin.get("shop/api/token").startswith(b"anchor-age-v1:")
-    assert shell.run("./anchor.pyz get shop/api/token --identity shop.key") == "plain"
+    assert admin.get("mail/token").startswith(b"anchor-age-v1:")
+    assert shell.run("./anchor.pyz get mail/token --identity shop.key") == "plain"
+    check_move_from_sops(page, shell)
+
+
+def check_move_from_sops(page, shell):
+    shell.variables["PATH"] += f":{conda.require_package('go-sops')}"
+    shell.variables["SOPS_AGE_KEY_FILE"] = "my.key"
+    awkward = "a $b #c 'd'"
+    shell.write("old.env", f"# A comment\npool=20\nDB_PASSWORD={awkward}\nAPI_TOKEN=t\n")
+    shell.run(f"sops encrypt --in-place --age {shell.read('recipients.txt').split()[0]} old.env")
+    shell.run("./anchor.pyz import old.env --prefix billing/", code=1)
+    assert "sops decrypt --output-type json old.env |" in shell.errors
+    page.run("sops decrypt")
+    page.run("export billing.env")
+    assert "pool=20\n" in shell.read("billing.env")
+    assert shell.run("grep DB_ billing.env | ./anchor.pyz decrypt --identity my.key") == awkward
+    again = shell.run("./anchor.pyz import billing.env --prefix billing/ --prune --yes")
+    assert again.endswith("Nothing to import.")

@@ -109,6 +109,13 @@ def _items(text: str) -> list[str]:
     return [item.strip() for item in text.split(",") if item.strip()]
 
 
+def patterns(text: str) -> tuple[str, ...]:
+    """Parse one or more comma-separated shell patterns."""
+    if not (items := _items(text)):
+        raise ValueError("expected a pattern, such as '*password*'")
+    return tuple(items)
+
+
 def _parse_unique(text: str, parse: Callable[[str], str]) -> tuple[str, ...]:
     """Parse comma-separated items in order, dropping duplicates. An error names its item."""
     unique: dict[str, None] = {}

@@ -68,6 +68,8 @@ TASKS = {
     "Load and save": (
         Entry("load_save.imports", "import FILE", "write many keys from a file or a directory"),
         Entry("load_save.exports", "export [FILE]", "write keys to a file or a directory"),
+        Entry("load_save.secret_files", "encrypt", "print an encrypted value for a file"),
+        Entry("load_save.secret_files", "decrypt", "print the secret in a line of a file"),
     ),
     "Configure programs": (
         Entry("configure.exec", "exec PREFIX... -- COMMAND...",
@@ -147,7 +149,7 @@ TASKS = {
         Entry("access.users", "token revoke ID", "revoke a token immediately on all nodes"),
         Entry("access.secrets", "keygen FILE", "create a key pair for encrypted values",
               is_local=True),
-        Entry("access.secrets", "reencrypt PREFIX", "encrypt secrets for new recipients"),
+        Entry("access.secrets", "reencrypt [PREFIX]", "encrypt secrets for new recipients"),
     ),
     "Install": (
         Entry("installation.install", "install --id NAME", "install a node as a systemd service",

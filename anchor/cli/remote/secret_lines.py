@@ -13,11 +13,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
 
+def puts(chunks: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the keys and values that valid lines set."""
+    return (put[:2] for put in map(_parse_put, _lines(chunks)) if put)
+
+
 def plain_keys(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the keys to which valid lines give a value that is not encrypted."""
-    for put in map(_parse_put, _lines(chunks)):
-        if put and not is_encrypted(put[1]):
-            yield put[0]
+    return (key for key, value in puts(chunks) if not is_encrypted(value))
 
 
 def with_values(

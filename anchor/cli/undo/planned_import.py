@@ -10,16 +10,18 @@ import json
 import os
 import shlex
 import tempfile
+from functools import cached_property
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.cli.options.options import ALLOW_PLAIN_SWITCH
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.coordination import ImportGuard
 from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import MEMORY_BYTES, Plan
 from anchor.client.entries import Difference, bytes_of
-from anchor.conventions.text import counted, printable
+from anchor.conventions.text import counted, is_encrypted, printable
 from anchor.formats.text import ImportFormatError
 from anchor.reports.lines import show_key
 from anchor.settings import MAX_KEY_BYTES
@@ -87,6 +89,11 @@ class Input:
             raise ImportFormatError(f"{show_key(key)} is too large to expire; use put --ttl")
         return Wanted(value, expiry)
 
+    @cached_property
+    def has_secrets(self) -> bool:
+        """Whether a value is encrypted."""
+        return any(is_encrypted(self[key].value or b"") for key in self.keys)
+
     def beside(
         self, entries: Iterable[Entry]
     ) -> Iterator[tuple[bytes, Wanted | None, Entry | None]]:
@@ -128,9 +135,14 @@ def import_changes(
         entries = client.items(scope)
         guard = ImportGuard(client, set(renaming.apply(content.findings.lock_keys)))
         unchanged = made_permanent = 0
+        kept_secrets = []
         for key, state, entry in wanted.beside(entries):
             if state is None:
-                if entry is not None and prunes and not (key + b"/").startswith(skipped):
+                if entry is None or not prunes or (key + b"/").startswith(skipped):
+                    continue
+                if _is_spared_secret(entry, wanted, request):
+                    kept_secrets.append(key)
+                else:
                     plan.take_back(Difference(key, None, entry))
             elif _is_current(state, entry):
                 unchanged += 1
@@ -139,11 +151,7 @@ def import_changes(
             else:
                 plan.add(key, state.value, entry, state.expiry)
                 made_permanent += bool(entry and entry.expires and not state.expiry)
-        if made_permanent:
-            keys = counted(made_permanent, "key")
-            print_error(
-                f"warning: the input replaces {keys} with a TTL or lease; undo cannot restore that"
-            )
+        _warn_of_effects(made_permanent, kept_secrets)
         wording = _wording(request, prefix, unchanged)
         checker = (
             RevertChecker(client, plan, entries.revision, prefix)
@@ -151,6 +159,27 @@ def import_changes(
             else UndoChecker(client, plan, entries.revision, wording.message)
         )
         return carry_out(client, request, plan, checker, wording, needs_confirmation=prunes)
+
+
+def _is_spared_secret(entry: Entry, wanted: Input, request: RunSubcommand) -> bool:
+    """An input without secrets does not own those of the prefix, which ``put`` may have stored."""
+    if not is_encrypted(entry.value) or entry.expires:  # The plan skips expiring keys.
+        return False
+    return ALLOW_PLAIN_SWITCH.flag not in request.switches and not wanted.has_secrets
+
+
+def _warn_of_effects(made_permanent: int, kept_secrets: list[bytes]) -> None:
+    if made_permanent:
+        keys = counted(made_permanent, "key")
+        print_error(
+            f"warning: the input replaces {keys} with a TTL or lease; undo cannot restore that"
+        )
+    if kept_secrets:
+        print_error(
+            f"warning: --prune keeps {counted(len(kept_secrets), 'encrypted value')}, such as "
+            f"{printable(show_key(kept_secrets[0]), 100)}, because the input has none; to delete "
+            "such keys, use del, or pass --allow-plain"
+        )
 
 
 def _is_current(state: Wanted, entry: Entry | None) -> bool:

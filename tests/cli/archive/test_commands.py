@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from anchor.client.encryption import encrypt
 from anchor.fsm import Lifetime, Write
 from tests.backup.locations.keys import new_identity
 from tests.backup.replay.archives import Archived, alter
@@ -96,6 +97,15 @@ def test_log_and_export_need_no_cluster(anchor, tmp_path):
     assert "outside the archive" in anchor(f"export out.jsonl --at 7 {options}", 1)[1]
     assert not (tmp_path / "out.jsonl").exists()
     assert "requires --archive" in anchor("log --identity key", 2)[1]
+
+
+def test_the_identity_of_an_archive_need_not_decrypt_its_secrets(old, anchor, tmp_path):
+    secret = encrypt(b"hunter2", [new_identity(tmp_path / "other")])
+    old.execute(Write(b"shop/password", secret))
+    old.segment()
+    output, errors = anchor("export --prefix shop/ --archive archive --identity key")
+    assert json.loads(output)["value"] == secret.decode()
+    assert "1 value stays encrypted" in errors
 
 
 @pytest.mark.parametrize("interrupt", [signal.SIGTERM, None])

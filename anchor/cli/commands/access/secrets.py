@@ -8,7 +8,15 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.options.options import IDENTITY_OPTION, MESSAGE_OPTION, RECIPIENT_OPTIONS
+from anchor.cli.commands.load_save.secret_files import check_recipients, reencrypt_files
+from anchor.cli.options import value_types
+from anchor.cli.options.options import (
+    IDENTITY_OPTION,
+    MESSAGE_OPTION,
+    OWN,
+    RECIPIENT_OPTIONS,
+    Option,
+)
 from anchor.cli.parse.actions import LocalPlan, Plan, RunSubcommand
 from anchor.cli.parse.subcommands import (
     CommandLine,
@@ -18,9 +26,10 @@ from anchor.cli.parse.subcommands import (
     inapplicable,
 )
 from anchor.cli.remote.secrets import decrypted, encrypted
-from anchor.cli.terminal.errors import describe_file_error, fail
+from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, PRECONDITION_FAILED, write_keys
 from anchor.cli.usage.help import Help
+from anchor.client import DecryptionError
 from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
 from anchor.client.encryption import new_key_pair
 from anchor.conventions.text import counted, is_encrypted
@@ -31,6 +40,10 @@ if TYPE_CHECKING:
     from anchor.client import Client
 
 _MAX_ATTEMPTS = 10
+_FILE_OPTION = Option(
+    "file", "PATH", value_types.directory, OWN,
+    "rewrite the values in this file or directory instead of a prefix",
+)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +70,25 @@ def run(plan: RunKeygen) -> int:
 
 
 def reencrypt(client: Client, plan: RunSubcommand) -> int:
-    """Encrypt a prefix's encrypted values for new recipients, and print their keys."""
+    """Encrypt the secrets of a prefix or a file for new recipients, and print where they are."""
+    code = reencrypt_files(plan) if "file" in plan.options else _reencrypt_prefix(client, plan)
+    if code == OK and not _is_recipient(plan):
+        print_error(
+            "warning: your identity is not among the new recipients, so you can no longer decrypt "
+            "these values; if that is a mistake, one of the recipients must run reencrypt again"
+        )
+    return code
+
+
+def _is_recipient(plan: RunSubcommand) -> bool:
+    try:
+        decrypted(plan, b"", encrypted(plan, b"", b""))
+    except DecryptionError:
+        return False
+    return True
+
+
+def _reencrypt_prefix(client: Client, plan: RunSubcommand) -> int:
     subject, keys = f"reencrypt {plan.operands[0]}", []
     for entry in client.items(os.fsencode(plan.operands[0])):
         if is_encrypted(entry.value):
@@ -100,8 +131,9 @@ def _parse_keygen(line: CommandLine) -> Plan:
 
 
 def _check_reencrypt(line: CommandLine) -> Iterator[str]:
-    if not any(option.name in line.flags.options for option in RECIPIENT_OPTIONS):
-        yield "reencrypt: name all new recipients with --recipient or --recipients-file"
+    yield from check_recipients(line)
+    if bool(line.operands) == ("file" in line.flags.options):
+        yield "reencrypt: name either a PREFIX or --file PATH"
     if line.operands[:1] == ("",):  # as with an unset shell variable
         yield "reencrypt: an empty prefix would give all secrets to these recipients"
 
@@ -118,12 +150,17 @@ SUBCOMMANDS = {
         Syntax(takes_path=True), misplaced=inapplicable("keygen"),
     ),
     "reencrypt": Subcommand(
-        reencrypt, (1, 1),
+        reencrypt, (0, 1),
         "The recipients replace the earlier ones. Plain values and the history stay as they are. "
         "Nothing is written unless the identity decrypts every value. Each key is then written by "
-        "compare-and-swap, and keeps its TTL or lease. After an interruption, run it again.",
-        examples=("anchor.pyz reencrypt app/ --identity key.txt --recipients-file team.txt",),
-        page="secrets", options=(IDENTITY_OPTION, *RECIPIENT_OPTIONS, MESSAGE_OPTION),
+        "compare-and-swap, and keeps its TTL or lease. After an interruption, run it again. "
+        "--file needs no running cluster, and changes nothing in a file but its encrypted values.",
+        examples=(
+            "anchor.pyz reencrypt --file .env --identity key --recipients-file team.txt",
+            "anchor.pyz reencrypt app/ --identity key.txt --recipients-file team.txt",
+        ),
+        page="secrets",
+        options=(_FILE_OPTION, IDENTITY_OPTION, *RECIPIENT_OPTIONS, MESSAGE_OPTION),
         check=_check_reencrypt, has_prefix=True, what_to_check="the log",
         needs_recipients=lambda _: True,
     ),

@@ -9,7 +9,6 @@ import re
 import shlex
 import sys
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -43,6 +42,7 @@ from anchor.cli.terminal.streams import (
     looks_like_prefix,
     open_output,
 )
+from anchor.client import DecryptionError
 from anchor.conventions.points import Point
 from anchor.conventions.text import counted, is_encrypted, printable
 from anchor.formats.json_exports import read_export
@@ -94,7 +94,27 @@ def _exported_chunks(client: Client, plan: RunSubcommand) -> Iterator[Iterator[b
     decrypts = plan.should_decrypt and plan.options.keys() & {"identity", "format"}
     with open_source(client, plan) as source, Progress("exporting") as progress:
         chunks = progress.counting(source.export(prefix, point))
-        yield with_values(chunks, partial(decrypted, plan), _BLOCK_BYTES) if decrypts else chunks
+        yield _decrypted_chunks(plan, chunks) if decrypts else chunks
+
+
+def _decrypted_chunks(plan: RunSubcommand, chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Decrypt the values. The identity for an archive need not be a recipient of its secrets."""
+    kept = 0
+
+    def convert(key: bytes, value: bytes) -> bytes:
+        nonlocal kept
+        try:
+            return decrypted(plan, key, value)
+        except DecryptionError:
+            if "archive" not in plan.options:
+                raise
+            kept += 1
+            return value
+
+    yield from with_values(chunks, convert, _BLOCK_BYTES)
+    if kept and "format" not in plan.options:  # A format has its own warning.
+        values = counted(kept, "value stays", "values stay")
+        print_error(f"warning: {values} encrypted, because the identity is not a recipient")
 
 
 def _export_lines(client: Client, plan: RunSubcommand, name: str) -> int:

@@ -19,6 +19,13 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.load_save.import_secrets import (
+    check_patterns,
+    inspected,
+    stored_value,
+    warn_of_foreign_file,
+)
+from anchor.cli.commands.load_save.secret_files import check_recipients
 from anchor.cli.importer.readers import (
     FORMATS,
     ImportSource,
@@ -40,7 +47,7 @@ from anchor.cli.options.options import (
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.secret_lines import plain_keys, with_values
-from anchor.cli.remote.secrets import check_plain_writes, encrypted
+from anchor.cli.remote.secrets import check_plain_writes
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
 from anchor.cli.terminal.output import ERROR, OK
 from anchor.cli.terminal.progress import Progress
@@ -49,7 +56,7 @@ from anchor.cli.terminal.streams import (
     file_size,
     open_seekable,
 )
-from anchor.cli.undo.coordination import COORDINATION_SWITCH, ImportGuard, is_record
+from anchor.cli.undo.coordination import COORDINATION_SWITCH, ImportGuard
 from anchor.cli.undo.plan import PlanFileError
 from anchor.cli.undo.planned_import import import_changes
 from anchor.cli.undo.runs import UndoableRun
@@ -78,6 +85,8 @@ IMPORT_OPTIONS = (
     Option("documents", "NUMBERS", str, OWN,
            "which documents of YAML or properties to read, as in 1,3 or all; later ones override"),
     MESSAGE_OPTION, *RECIPIENT_OPTIONS,
+    Option("encrypt", "PATTERN", value_types.patterns, OWN,
+           "encrypt only the keys that match, as in '*password*'; may be repeated", "list"),
 )  # fmt: skip
 IMPORT_SWITCHES = (
     switch("flatten", "join nested names with /, and store lists as JSON"),
@@ -194,7 +203,13 @@ def _validated_source(
                 progress=_counting,
             )
 
-        yield _prepare(client, plan, read, size_bytes), size_bytes
+        try:
+            content = _prepare(client, plan, read, size_bytes)
+        except ImportFormatError:  # The syntax of another tool's file often fails first.
+            file.seek(start)
+            warn_of_foreign_file(file.read(BLOCK_BYTES), name)
+            raise
+        yield content, size_bytes
 
 
 def _prepare(
@@ -202,25 +217,32 @@ def _prepare(
 ) -> ImportSource:
     """Return the valid content, encrypted on request. Raises SecretError too."""
 
-    def encrypt(key: bytes, value: bytes) -> bytes:
-        return value if is_record(key, value) else encrypted(plan, key, value)
+    def read_stored() -> ImportSource:
+        source = read()
+        if not plan.recipients:
+            return source
+        return replace(
+            source, chunks=with_values(source.chunks, partial(stored_value, plan), BLOCK_BYTES)
+        )
 
-    def read_encrypted() -> ImportSource:
-        plain = read()
-        return replace(plain, chunks=with_values(plain.chunks, encrypt, BLOCK_BYTES))
-
-    content = _validate(client, read, size_bytes)
+    content = _validate(client, read, size_bytes, partial(inspected, plan=plan))
+    if "encrypt" in plan.options:
+        check_patterns(plan, content.chunks)
     if plan.recipients:
-        return _validate(client, read_encrypted, None)  # The values have grown.
-    if _is_planned(plan):  # A plan has its own guard.
+        content = _validate(client, read_stored, None, iter)  # The values have grown.
+    encrypts_all = bool(plan.recipients) and "encrypt" not in plan.options
+    if encrypts_all or _is_planned(plan):  # A plan has its own guard.
         return content
-    passes = chain([content], iter(read, None))  # Opening a snapshot again is slow.
+    passes = chain([content], iter(read_stored, None))  # Opening a snapshot again is slow.
     check_plain_writes(client, plan, lambda: plain_keys(next(passes).chunks))
     return next(passes)
 
 
 def _validate(
-    client: Client, read: Callable[[], ImportSource], size_bytes: int | None
+    client: Client,
+    read: Callable[[], ImportSource],
+    size_bytes: int | None,
+    check: Callable[[Iterator[bytes]], Iterator[bytes]],
 ) -> ImportSource:
     from anchor.cli.importer.validation import validate  # noqa: PLC0415 - imports the node's parser
 
@@ -229,7 +251,7 @@ def _validate(
         if content.unit == "key":  # a snapshot is validated when it is opened
             return content
         with Progress("checking", size_bytes) as progress:
-            large = validate(progress.counting(content.chunks), content.unit)
+            large = validate(check(progress.counting(content.chunks)), content.unit)
         if large is not None and not _accepts(client, large.key, large.size_bytes):
             is_file = content.unit == "file"
             subject = os.fsdecode(large.key) if is_file else f"{content.unit} {large.number}"
@@ -322,6 +344,8 @@ def _check_import(line: CommandLine) -> Iterator[str]:
         yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {shown}/"
     if "--typed" in line.flags.switches and "--flatten" not in line.flags.switches:
         yield "--typed: requires --flatten"
+    if "encrypt" in line.flags.options:
+        yield from check_recipients(line)
     old = printable(given.get("strip-prefix", ""), 80)
     if old[-1:].isalnum() and prefix.endswith("/"):
         yield f"--strip-prefix: would also match {old}2/x; write --strip-prefix {old}/"
@@ -335,13 +359,14 @@ SUBCOMMANDS = {
         "or etcd (see 'help reference-formats'); '-' reads standard input. The input is checked "
         "first, and nothing is written if it is invalid or incomplete. With --prefix, unchanged "
         "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo takes "
-        "back. --prune asks first, and spares locks, schedules and expiring keys.",
+        "back. --prune asks first, and spares locks, schedules and expiring keys. It deletes "
+        "encrypted values only if the input has some too, or with --allow-plain.",
         examples=(
             "anchor.pyz import app.yaml --prefix app/ --flatten",
             "anchor.pyz import app.jsonl",
         ),
         page="keys",
         options=IMPORT_OPTIONS, switches=IMPORT_SWITCHES, check=_check_import,
-        what_to_check="those keys",
+        what_to_check="those keys", needs_recipients=lambda flags: "encrypt" in flags.options,
     ),
 }  # fmt: skip

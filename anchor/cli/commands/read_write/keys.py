@@ -63,7 +63,13 @@ from anchor.client.entries import bytes_of
 from anchor.client.sync_io import run_sync
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.effects import Effect
-from anchor.conventions.text import ENCRYPTED_PREFIX, counted, is_encrypted, printable
+from anchor.conventions.text import (
+    ENCRYPTED_PREFIX,
+    counted,
+    embedded_secret_warning,
+    is_encrypted,
+    printable,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -180,6 +186,8 @@ def put(client: Client, plan: RunSubcommand) -> int:
             hint = f"; did you mean put {shlex.join((key, rest))}?" if equals else ""
             cause = "no VALUE was given and standard input is empty, so the value is empty"
             print_error(f"warning: put {printable(plan.operands[0], 200)}: {cause}{hint}")
+    if warning := embedded_secret_warning(os.fsencode(plan.operands[0]), value):
+        print_error(f"warning: {warning}")
     if (reason := _write(client, plan, value)) is not None:
         return fail(
             f"put {plan.operands[0]}", Effect.NONE.explain(reason, "written"), PRECONDITION_FAILED

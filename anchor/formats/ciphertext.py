@@ -1,0 +1,88 @@
+"""Finds encrypted values in the text of a file: anchor's own, and those of other tools.
+
+One of anchor's values is a single word with a distinctive start, so it can be replaced without a
+parser, and comments, quotes and line endings stay as they are.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from typing import TYPE_CHECKING, NamedTuple
+
+from anchor.conventions.text import ENCRYPTION_MARKER, printable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+# Writers of JSON may escape / + and =, and those of Java properties escape : and =.
+_VALUE = re.compile(r"anchor-age-v1\\?:YWdl(?:[A-Za-z0-9+/=]|\\[/=]|\\u00(?:2[BbFf]|3[Dd]))*+")
+_ESCAPE = re.compile(r"\\u00(..)|\\")
+
+
+class Occurrence(NamedTuple):
+    """An encrypted value as ``import`` would store it, and the number of its line."""
+
+    value: bytes
+    line: int
+
+
+def find_values(content: bytes) -> Iterator[Occurrence]:
+    """Yield the encrypted values of a file. Raises UnicodeError for damaged UTF-16."""
+    text = content.decode(_encoding(content))
+    return (_occurrence(match) for match in _VALUE.finditer(text))
+
+
+def replace_values(content: bytes, convert: Callable[[Occurrence], bytes]) -> bytes:
+    """Return the file with each encrypted value converted. Raises UnicodeError likewise."""
+    encoding = _encoding(content)
+    text = _VALUE.sub(lambda match: convert(_occurrence(match)).decode(), content.decode(encoding))
+    return text.encode(encoding)
+
+
+def _encoding(content: bytes) -> str:
+    """Return an encoding in which the values are readable, and which preserves all other bytes."""
+    for encoding in ("utf-16-le", "utf-16-be"):
+        offset = content.find(ENCRYPTION_MARKER.decode().encode(encoding))
+        if offset >= 0 and offset % 2 == 0:
+            return encoding
+    return "latin-1"
+
+
+def _occurrence(match: re.Match[str]) -> Occurrence:
+    word = _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)) if escape[1] else "", match[0])
+    return Occurrence(word.encode(), match.string.count("\n", 0, match.start()) + 1)
+
+
+class Tool(NamedTuple):
+    """Another program that encrypts files. Each match of ``pattern`` contains ``marker``."""
+
+    name: str
+    marker: bytes
+    pattern: bytes
+    pipe: str
+
+    def advice(self, file: str) -> str:
+        """Return how to import the plain text of a file."""
+        shown = "FILE" if file == "-" else shlex.quote(printable(file, 200))
+        return f"decrypt it first: {self.pipe.format(shown)}"
+
+
+# JSON is the one output of sops and dotenvx in which every password keeps its exact text.
+_FROM_JSON = " | anchor.pyz import - --format json --flatten ..."
+TOOLS = (
+    Tool("sops", b"ENC[AES256_GCM,", rb"ENC\[AES256_GCM,data:",
+         "sops decrypt --output-type json {}" + _FROM_JSON),
+    Tool("dotenvx", b"encrypted:B", rb"\bencrypted:B[A-Za-z0-9+/]{128}",
+         "dotenvx get -f {}" + _FROM_JSON),
+    Tool("ansible-vault", b"$ANSIBLE_VAULT;", rb"\A\$ANSIBLE_VAULT;1\.",
+         "ansible-vault view {} | anchor.pyz import - --format yaml --flatten ..."),
+    Tool("ansible-vault", b"$ANSIBLE_VAULT;", rb"!vault \|\s+\$ANSIBLE_VAULT;1\.",
+         "ansible localhost -m debug -a var=NAME -e @{} (for each value)"),
+)  # fmt: skip
+
+
+def other_tool(content: bytes) -> Tool | None:
+    """Return the other program whose ciphertext is in a value or a file, if there is one."""
+    found = (each for each in TOOLS if each.marker in content and re.search(each.pattern, content))
+    return next(found, None)
