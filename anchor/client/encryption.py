@@ -130,13 +130,11 @@ def read_identities(path: Path) -> list[tuple[str, object]]:
     for text in _SSH_IDENTITY.findall("\n".join(lines)):
         try:
             identities.append((text, age.ssh.Identity.from_buffer(text.encode())))
-        except age.IdentityError as error:
-            problem = f"the key is damaged or unsupported; use {_SSH_KINDS} in OpenSSH's format"
-            if "ENCRYPTED" in text or "must be decrypted" in str(error):
-                problem = (
-                    "the key has a passphrase, which anchor cannot ask for; use a key without "
-                    "one, such as a new key from 'anchor.pyz keygen'"
-                )
+        except age.IdentityError:
+            problem = (
+                "the key has a passphrase, or is damaged or unsupported; use a key from "
+                f"'anchor.pyz keygen', or {_SSH_KINDS} in OpenSSH's format without a passphrase"
+            )
     if not identities:
         raise ValueError(problem)
     return identities
