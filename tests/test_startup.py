@@ -44,6 +44,7 @@ UNNEEDED = {
     "bcrypt",
     "cryptography",
     "http.server",
+    "jwt",
     "multiprocessing.pool",  # on Python 3.14, gevent imports the package itself
     "obstore",
     "pyrage",

@@ -1,9 +1,11 @@
 """Identifies callers and defines what a route or an etcd call can require of them.
 
 A caller is identified by its token, or else by the user in its certificate, or else is anonymous.
-Its permissions are looked up again whenever the access records change, so a revocation applies to
-the next request and to requests that are waiting. The expiry of a login is no revocation: it denies
-new requests, while open streams and waiting requests keep their user.
+The token is a stored one, a login, or the JWT of an issuer (:mod:`anchor.security.issuers`).
+
+A caller's permissions are looked up again whenever the access records change, so a revocation
+applies to the next request and to requests that are waiting. The expiry of a login is no
+revocation: it denies new requests, while open streams and waiting requests keep their user.
 
 :mod:`anchor.api.routes` declares the requirement of each route, and :data:`CALL_REQUIREMENTS` that
 of each etcd call. Anything without a requirement is denied.
@@ -11,6 +13,7 @@ of each etcd call. Anything without a requirement is denied.
 
 from __future__ import annotations
 
+import shlex
 import time
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -18,6 +21,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from weakref import WeakSet
 
+from anchor.security.issuers import Claims, Rejection, is_jwt
 from anchor.security.permissions import ALL_PERMISSIONS, Permissions
 from anchor.security.users import Accounts, hash_token, token_id
 
@@ -26,7 +30,10 @@ if TYPE_CHECKING:
 
     from anchor.security.identities import CertificateUser
 
-_MAX_CACHED_CALLERS = 1024
+# Thousands of pods each have their own JWT, and verifying one again takes 0.3 ms.
+_MAX_CACHED_BYTES = 16 << 20
+_CALLER_BYTES = 2000  # without its token
+_MAX_SHOWN_GROUPS = 5
 
 
 class Policy(NamedTuple):
@@ -155,6 +162,8 @@ class Caller:
     ``login`` has the user and the ``Accounts.login_basis`` of a login token that was once valid.
     After that token ``has_expired``, the caller serves only the requests that already have it.
     So does a caller whose credentials were revoked, and ``revocation`` tells those requests why.
+
+    A JWT has ``claims`` if it is verified, and a ``rejection`` if it grants no access.
     """
 
     token: bytes | None = None
@@ -162,13 +171,21 @@ class Caller:
     cert_user: CertificateUser | None = None
     name: str = ""
     login: tuple[str, tuple[str, bytes] | None] | None = None
+    claims: Claims | None = None
+    rejection: Rejection | None = None
     revocation: str = ""
+    expires: int = 0  # in seconds since 1970; only for ``AccessPolicy.expiring_callers``
     has_expired: bool = False
     identity: bytes = b""  # see ``Accounts.identity_of``
     version: int = -1
     permissions: Permissions | None = None
     reads: tuple[bytes, ...] = ()
     writes: tuple[bytes, ...] = ()
+
+    @property
+    def users(self) -> tuple[str, ...]:
+        """The names of the users whose permissions the caller has, as far as they exist."""
+        return (self.name, *self.claims.groups) if self.claims else (self.name,)
 
     def set_permissions(self, permissions: Permissions | None) -> None:
         """Set the permissions and the prefixes derived from them."""
@@ -198,6 +215,9 @@ class AccessPolicy:
         self._accounts = Accounts(-1)
         self.open_version = -1  # the last version of the records that left this node open
         self._callers: dict[tuple[bytes | None, CertificateUser | None], Caller] = {}
+        self._cached_bytes = 0
+        # Called with an issuer's name if a JWT has a key that it lacks. It may wait for new keys.
+        self.on_unknown_key: Callable[[str], None] = lambda _issuer: None
         # The callers whose tokens will expire. An expiry does not change the records' version.
         self.expiring_callers: WeakSet[Caller] = WeakSet()
 
@@ -239,15 +259,26 @@ class AccessPolicy:
         if caller and caller.version == self.records.access_version and not caller.has_expired:
             return caller
         token_hash = hash_token(token or b"")
-        caller = Caller(token, b"" if token is None else token_hash, cert_user)
+        claims = caller.claims if caller else None
+        caller = Caller(token, b"" if token is None else token_hash, cert_user, claims=claims)
         self.refresh(caller)
         if caller.permissions is None:
             self._callers.pop(credentials, None)
         else:
-            if len(self._callers) >= _MAX_CACHED_CALLERS:
+            if self._cached_bytes >= _MAX_CACHED_BYTES:
                 self._callers.clear()
+                self._cached_bytes = 0
+            if credentials not in self._callers:  # Its claims take about as much as a JWT.
+                self._cached_bytes += _CALLER_BYTES + 2 * len(token or b"")
             self._callers[credentials] = caller
         return caller
+
+    def refresh_with_new_keys(self, caller: Caller) -> None:
+        """If a caller's JWT has an unknown key, wait for its issuer's current keys, and refresh."""
+        if caller.rejection and caller.rejection.outdated_issuers:
+            for issuer in caller.rejection.outdated_issuers:
+                self.on_unknown_key(issuer)
+            self.refresh(caller)
 
     def refresh(self, caller: Caller) -> None:
         """Update a caller's name and permissions from the current records."""
@@ -260,6 +291,9 @@ class AccessPolicy:
             caller.set_permissions(ALL_PERMISSIONS)
             return
         known_as = "" if caller.permissions is None else caller.name
+        if caller.claims or (accounts.issuers and is_jwt(caller.token or b"")):
+            self._refresh_from_jwt(caller, accounts, was_known=bool(known_as))
+            return
         basis = caller.login[1] if caller.login else None
         if caller.token_hash:
             token = accounts.tokens.get(caller.token_hash)
@@ -268,6 +302,7 @@ class AccessPolicy:
             else:
                 caller.name = accounts.token_user(caller.token_hash)
                 if caller.name and token.expires:
+                    caller.expires = token.expires
                     self.expiring_callers.add(caller)
         elif caller.cert_user:
             caller.name = caller.cert_user.name
@@ -285,16 +320,66 @@ class AccessPolicy:
             caller.has_expired = True
             caller.revocation = _revocation(known_as, basis, caller.token_hash, accounts)
 
+    def _refresh_from_jwt(self, caller: Caller, accounts: Accounts, *, was_known: bool) -> None:
+        result: Claims | Rejection
+        if caller.claims and accounts.still_trusts(caller.claims):
+            result = caller.claims
+        else:
+            from anchor.security.jwts import verify  # noqa: PLC0415 - only with an issuer
+
+            result = verify(caller.token or b"", accounts)
+        permissions, revocation = None, ""
+        if isinstance(result, Rejection):
+            caller.name, caller.claims, caller.rejection = "", None, result
+        else:
+            caller.name, caller.claims, caller.rejection = result.user, result, None
+            caller.identity, caller.expires = accounts.identity_of_claims(result), result.expires
+            if revocation := _jwt_revocation(result, accounts):
+                caller.rejection = Rejection(revocation)
+            elif permissions := accounts.permissions_of(*caller.users):
+                self.expiring_callers.add(caller)
+            else:
+                caller.rejection = Rejection(_missing_users(result))
+        caller.set_permissions(permissions)
+        if caller.rejection and (was_known or revocation):
+            caller.has_expired, caller.revocation = True, caller.rejection.reason
+
+
+def _jwt_revocation(claims: Claims, accounts: Accounts) -> str:
+    """Return why a verified token can never be valid again, or ""."""
+    if claims.expires <= time.time():
+        return (
+            f"the token of {claims.user} expired at {_format_time(claims.expires)}; get a new one"
+        )
+    removed_ms = accounts.removed_ms(claims.user)
+    if removed_ms and claims.issued * 1000 < removed_ms:
+        return (
+            f"the user {claims.user} was removed at {_format_time(removed_ms // 1000)}, which "
+            f"revoked this token from {_format_time(claims.issued)}"
+        )
+    return ""
+
+
+def _missing_users(claims: Claims) -> str:
+    groups = ", ".join(claims.groups[:_MAX_SHOWN_GROUPS])
+    groups += ", …" if len(claims.groups) > _MAX_SHOWN_GROUPS else ""
+    others = f"nor one for its groups ({groups})" if groups else "and the token has no groups"
+    return (
+        f"the token is valid, but there is no user {claims.user}, {others}; an administrator can "
+        f"run: anchor.pyz user grant {shlex.quote(claims.user)} --read PREFIX"
+    )
+
+
+def _format_time(seconds: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(max(seconds, 0)))
+
 
 def _certificate_revocation(user: CertificateUser, accounts: Accounts) -> str:
     """Return why a certificate is revoked, or "" if its user was not removed after its issue."""
     removed_ms = accounts.removed_ms(user.name)
     if not removed_ms or user.issued_ms >= removed_ms:
         return ""
-    removed, issued = (
-        time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(each // 1000))
-        for each in (removed_ms, user.issued_ms)
-    )
+    removed, issued = _format_time(removed_ms // 1000), _format_time(user.issued_ms // 1000)
     return (
         f"the user {user.name} was removed at {removed}, which revoked this certificate from "
         f"{issued}; use a certificate from after the removal"

@@ -1,16 +1,18 @@
-"""Users, roles and tokens, and their encoding as access records.
+"""Users, roles, tokens and issuers, and their encoding as access records.
 
 - ``user/NAME``: the user's own grants, roles and password hash
 - ``identity/NAME``: a random id that distinguishes the user from earlier users with this name.
   Users from before protocol 7 have none.
 - ``removed/NAME``: when a user with this name was last removed, which revoked the certificates
-  issued until then. It stays when the name is used again. Versions up to 0.8.0 ignore it.
+  and JWTs issued until then. It stays when the name is used again. Versions up to 0.8.0 ignore it.
 - ``role/NAME``: the role's grants
 - ``token/HASH``: the token's user; HASH is the token's SHA-256 in hexadecimal
 - ``entered/HASH``: this administrator token from a node's directory has been registered. It is
   registered only once, so that a revoked token does not return.
 - ``auth-enabled``: ``auth enable`` has closed the cluster to clients without credentials
 - ``implied-root``: the role ``root`` was created by granting it, so it can still be added
+- ``issuer/NAME``: an issuer of JWTs. Versions up to 0.9.0 ignore it.
+- ``~keys/NAME``: the keys that were last fetched from that issuer
 - ``~open/ID``: this member is permissive
 - ``~logins``: the keys that sign login tokens, and when the newest was created
 
@@ -25,10 +27,12 @@ import hashlib
 import json
 import secrets
 import time
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote
 
+from anchor.security.issuers import Issuer
 from anchor.security.passwords import LOGIN_PREFIX, is_login_token
 from anchor.security.permissions import NO_PERMISSIONS, Permissions, combine_permissions
 from anchor.security.tokens import PLAINTEXT_PREFIX, TOKEN_PREFIX
@@ -37,11 +41,13 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from anchor.fsm import KeyRange
+    from anchor.security.issuers import Claims, Key
 
 USER, ROLE, TOKEN, ENTERED, OPEN = b"user/", b"role/", b"token/", b"entered/", b"~open/"
 LOGINS, AUTH_ENABLED = b"~logins", b"auth-enabled"
 IMPLIED_ROOT = b"implied-root"
 IDENTITY, REMOVED = b"identity/", b"removed/"
+ISSUER, FETCHED_KEYS = b"issuer/", b"~keys/"
 
 ADMINISTRATOR = "admin"
 """The name of the first user, who owns the administrator token."""
@@ -114,6 +120,16 @@ def encode_role(grants: Permissions) -> bytes:
     return _encode(_permission_fields(grants))
 
 
+def encode_issuer(issuer: Issuer) -> bytes:
+    """Encode an issuer's record."""
+    return _encode({name: getattr(issuer, name) for name in _ISSUER_FIELDS})
+
+
+def encode_keys(keys: list[Key]) -> bytes:
+    """Encode the record of an issuer's fetched keys."""
+    return _encode({"keys": keys})
+
+
 @dataclass(frozen=True, slots=True)
 class LoginKeys:
     """The current key that signs login tokens, followed by the previous one."""
@@ -136,6 +152,8 @@ class Accounts:
     registered_admin_hashes: set[bytes] = field(default_factory=set)
     permissive_nodes: set[str] = field(default_factory=set)
     logins: LoginKeys = field(default_factory=LoginKeys)
+    issuers: dict[str, Issuer] = field(default_factory=dict)
+    fetched_keys: dict[str, list[Key]] = field(default_factory=dict)  # by issuer
     records: Mapping[bytes, bytes] = field(default_factory=dict, repr=False, compare=False)
 
     @property
@@ -154,26 +172,31 @@ class Accounts:
         for name, record in records.items():
             if not record:
                 continue
-            kind, _, rest = name.partition(b"/")
-            subject = rest.decode(errors="replace")
-            try:
-                if kind == b"user":
-                    accounts.users[subject] = _decode_user(_decode(record, _USER_FIELDS))
-                elif kind == b"role":
-                    accounts.roles[subject] = _decode_permissions(_decode(record, _ROLE_FIELDS))
-                elif kind == b"token":
-                    token = Token(**_decode(record, _TOKEN_FIELDS))
-                    accounts.tokens[bytes.fromhex(subject)] = token
-                elif kind == b"entered":
-                    accounts.registered_admin_hashes.add(bytes.fromhex(subject))
-                elif kind == b"~open":
-                    accounts.permissive_nodes.add(subject)
-                elif name == LOGINS:
+            with suppress(*_DECODING_ERRORS):
+                if name == LOGINS:
                     stored = _decode(record, _LOGIN_FIELDS)
                     logins = LoginKeys(tuple(map(bytes.fromhex, stored["keys"])), stored["since"])
-            except _DECODING_ERRORS:
-                continue
+                else:
+                    accounts._add(name, record)
         return replace(accounts, logins=logins)
+
+    def _add(self, name: bytes, record: bytes) -> None:
+        kind, _, rest = name.partition(b"/")
+        subject = rest.decode(errors="replace")
+        if kind == b"user":
+            self.users[subject] = _decode_user(_decode(record, _USER_FIELDS))
+        elif kind == b"role":
+            self.roles[subject] = _decode_permissions(_decode(record, _ROLE_FIELDS))
+        elif kind == b"token":
+            self.tokens[bytes.fromhex(subject)] = Token(**_decode(record, _TOKEN_FIELDS))
+        elif kind == b"issuer":
+            self.issuers[subject] = Issuer(subject, **_decode(record, _ISSUER_FIELDS))
+        elif kind == b"~keys":
+            self.fetched_keys[subject] = _decode(record, {"keys": list})["keys"]
+        elif kind == b"entered":
+            self.registered_admin_hashes.add(bytes.fromhex(subject))
+        elif kind == b"~open":
+            self.permissive_nodes.add(subject)
 
     def identity_of(self, name: str) -> bytes:
         """Return what owns a user's sessions and idempotency keys: the name, a NUL and the id."""
@@ -181,6 +204,21 @@ class Accounts:
         if not record:
             return name.encode()
         return b"%b\0%b" % (name.encode(), hashlib.blake2b(record, digest_size=8).digest())
+
+    def identity_of_claims(self, claims: Claims) -> bytes:
+        """Like ``identity_of``, but the id is that of the issuer's subject, who needs no record."""
+        subject = json.dumps([claims.issuer.url, claims.subject, self.removed_ms(claims.user)])
+        digest = hashlib.blake2b(subject.encode(), digest_size=16).digest()
+        return b"%b\0%b" % (claims.user.encode(), digest)
+
+    def keys_of(self, issuer: Issuer) -> list[Key]:
+        """Return the keys that verify an issuer's tokens."""
+        return issuer.pinned_keys or self.fetched_keys.get(issuer.name, [])
+
+    def still_trusts(self, claims: Claims) -> bool:
+        """Return whether a token would be verified with the same result as before."""
+        issuer = self.issuers.get(claims.issuer.name)
+        return issuer == claims.issuer and claims.key in self.keys_of(issuer)
 
     def identity_changes(self, changes: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
         """Return the identity records for the users that these changes create or delete."""
@@ -198,13 +236,20 @@ class Accounts:
         except _DECODING_ERRORS:
             return _END_OF_TIME_MS
 
-    def permissions_of(self, name: str) -> Permissions | None:
-        """Return a user's effective permissions, or None if the user does not exist."""
-        user = self.users.get(name)
-        if user is None:
-            return None
-        roles = [self.roles[role] for role in user.roles if role in self.roles]
-        return combine_permissions([user.grants, *roles])
+    def grants_of(self, *names: str) -> list[Permissions]:
+        """Return the grants of those of these users that exist, and the grants of their roles."""
+        grants = []
+        for user in filter(None, map(self.users.get, names)):
+            grants += [
+                user.grants,
+                *(self.roles[each] for each in user.roles if each in self.roles),
+            ]
+        return grants
+
+    def permissions_of(self, *names: str) -> Permissions | None:
+        """Return the effective permissions of these users together, or None if none exists."""
+        grants = self.grants_of(*names)
+        return combine_permissions(grants) if grants else None
 
     @property
     def grants_compaction(self) -> bool:
@@ -253,7 +298,7 @@ class Accounts:
 
 
 def removal_records(changes: Mapping[bytes, bytes], now_ms: int) -> dict[bytes, bytes]:
-    """Return the records that revoke the certificates of the users that these changes delete.
+    """Return the records that revoke the certificates and JWTs of the users that are deleted.
 
     Each replaces the earlier one, so that another removal corrects the time of a wrong clock.
     """
@@ -301,6 +346,7 @@ _ROLE_FIELDS = {
 }
 _USER_FIELDS = {**_ROLE_FIELDS, "roles": list, "password": str}
 _TOKEN_FIELDS = {"user": str, "created": int, "expires": int, "label": str, "origin": str}
+_ISSUER_FIELDS = {"url": str, "audiences": list, "name_claim": str, "ca": str, "pinned_keys": list}
 _REMOVAL_FIELDS = {"time_ms": int}
 _LOGIN_FIELDS = {"keys": list, "since": int}
 

@@ -96,7 +96,10 @@ def delete_user(
     """Delete a user and all of its tokens."""
 
     def change(accounts: Accounts) -> dict[bytes, bytes]:
-        _get_user(accounts, name)
+        # An issuer's user may have only the permissions of groups, and so no record.
+        issuer, _, person = name.partition(":")
+        if not (issuer in accounts.issuers and person and is_valid_name(name)):
+            _get_user(accounts, name)
         tokens = {token_record_name(token_hash): b"" for token_hash in accounts.tokens_of(name)}
         return {USER + name.encode(): b"", **tokens}
 
@@ -247,7 +250,7 @@ def describe_caller(authorizer: Authorizer, _req: falcon.Request, resp: falcon.R
 
 
 def _identify(authorizer: Authorizer) -> tuple[str, Permissions | None]:
-    """Return the caller's name, and its own grants together with those of its roles.
+    """Return the caller's name, and its own grants together with those of its roles and groups.
 
     The effective permissions would not do: they merge adjacent prefixes into a range, which is no
     prefix that a client could list.
@@ -258,6 +261,4 @@ def _identify(authorizer: Authorizer) -> tuple[str, Permissions | None]:
     effective, accounts = authorizer.permissions(), authorizer.access.accounts
     if effective is None or effective.administers:
         return caller.name, effective
-    user = accounts.users[caller.name]
-    roles = [accounts.roles[role] for role in user.roles if role in accounts.roles]
-    return caller.name, reduce(with_grants, roles, user.grants)
+    return caller.name, reduce(with_grants, accounts.grants_of(*caller.users))

@@ -42,6 +42,7 @@ _BATCH_GROUPS, _BATCH_PAUSE_SECONDS = 20, 0.005
 _MAX_DENIAL_CHARACTERS = 300
 _CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _TOKEN = re.compile(rf"({TOKEN_PREFIX})[\w-]{{32,}}|(login_[^\s:]{{1,800}}:)[0-9a-f]{{32,}}")
+_JWT = re.compile(r"(?<![\w-])eyJ[\w=-]++\.[\w=-]++\.[\w=-]*+")
 _URL = re.compile(r'(?<=://)[^\s"]+')
 _PLAIN_NAME = re.compile(r"[\w.@:/-]+")
 
@@ -207,6 +208,8 @@ class AuditLog:
 def _describe_caller(caller: Caller) -> str:
     if caller.name and caller.permissions is not None:
         return _quote(caller.name)
+    if caller.claims:
+        return f"the rejected user {_quote(caller.claims.user)}"
     if caller.cert_user:
         state = "removed" if caller.revocation and not caller.token_hash else "unknown"
         return f"the {state} user {_quote(caller.cert_user.name)}"
@@ -225,7 +228,7 @@ def _quote(name: str) -> str:
 def _sanitize(text: str) -> str:
     """Redact secrets and escape control characters, so that a key name cannot forge log lines."""
     escaped = _CONTROL_CHARACTERS.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
-    return _TOKEN.sub(r"\1\2…", _URL.sub(_without_url_secrets, escaped))
+    return _TOKEN.sub(r"\1\2…", _JWT.sub("eyJ…", _URL.sub(_without_url_secrets, escaped)))
 
 
 def _without_url_secrets(match: re.Match[str]) -> str:

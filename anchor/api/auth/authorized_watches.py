@@ -117,7 +117,8 @@ class AuthorizedWatches(WatchHub):
         if access.is_open:
             return
         for caller, held in list(self._by_caller.items()):
-            access.refresh(caller)
+            if caller.version != access.records.access_version:  # An expiry has refreshed its own.
+                access.refresh(caller)
             permissions = caller.permissions
             if permissions is not None and permissions == held.allowed_by:
                 continue

@@ -208,11 +208,14 @@ class Authorizer:
         self.access.refresh(caller)
         if self.access.is_open:
             return
-        if caller.permissions is None and caller.token_hash:
+        if caller.rejection:
+            self.access.refresh_with_new_keys(caller)
+        elif caller.permissions is None and caller.token_hash:
             self.on_unknown_token(caller.token_hash)
             self.access.refresh(caller)
         if caller.permissions is None:
-            self.audit.record_denial(Unauthenticated.code, action or description)
+            cause = f": {caller.rejection.reason}" if caller.rejection else ""
+            self.audit.record_denial(Unauthenticated.code, f"{action or description}{cause}")
             if caller.cert_user and not self.access.accounts.users:
                 raise NoUsers(_NO_USERS)
             raise Unauthenticated(self._why_unknown(caller))
@@ -227,6 +230,8 @@ class Authorizer:
     def _why_unknown(self, caller: Caller) -> str:
         if caller.revocation:
             return caller.revocation
+        if caller.rejection:
+            return caller.rejection.reason
         if caller.cert_user and not caller.token_hash:
             return _UNKNOWN_CERTIFICATE_USER.format(shlex.quote(caller.cert_user.name))
         token = self.access.accounts.tokens.get(caller.token_hash)

@@ -17,11 +17,9 @@ if TYPE_CHECKING:
 
     from anchor.security.access_policy import AccessPolicy
 
-_MAX_WAIT_SECONDS = 1.0  # the wall clock may be set during a wait
-
 
 class TokenExpiry:
-    """A timer for the next expiry. It runs ``access_change_callbacks``, as a revocation does."""
+    """A timer for expiries. It runs ``access_change_callbacks``, as a revocation does."""
 
     def __init__(
         self, access: AccessPolicy, access_change_callbacks: list[Callable[[], None]]
@@ -37,21 +35,14 @@ class TokenExpiry:
             now = time.time()
             self._expire(now)
             self._has_changed.clear()
-            expiries = [token.expires for token in self._access.accounts.tokens.values()]
-            if not any(expiries):
-                self._has_changed.wait()
-                continue
-            waits = (expires - now for expires in expiries if expires > now)
-            self._has_changed.wait(min([_MAX_WAIT_SECONDS, *waits]))
+            accounts = self._access.accounts
+            may_expire = accounts.issuers or any(each.expires for each in accounts.tokens.values())
+            # Tokens expire at whole seconds. The wall clock may be set during a longer wait.
+            self._has_changed.wait(1 - now % 1 if may_expire else None)
 
     def _expire(self, now: float) -> None:
         access = self._access
-        tokens = access.accounts.tokens
-        expired = [
-            caller
-            for caller in access.expiring_callers
-            if caller.token_hash in tokens and tokens[caller.token_hash].has_expired(now)
-        ]
+        expired = [caller for caller in access.expiring_callers if caller.expires <= now]
         for caller in expired:
             access.expiring_callers.discard(caller)
             access.refresh(caller)

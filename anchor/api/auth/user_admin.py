@@ -33,6 +33,7 @@ from anchor.replica.errors import (
     UpgradeInProgress,
 )
 from anchor.security.access_policy import Requirement, current_caller, meets_requirement
+from anchor.security.issuers import is_jwt, issuer_name_of
 from anchor.security.names import escape_name
 from anchor.security.tokens import PLAINTEXT_PREFIX
 from anchor.security.users import (
@@ -182,6 +183,23 @@ class UserAdmin:
         if self.is_secure:
             return has_admin(accounts) and not has_admin(after)
         return after.is_auth_enabled and not _root_can_log_in(after)
+
+    def issuer_user(self, name: str, password: str) -> str:
+        """Return the user of a JWT that is sent as a password, or "" if it grants no access.
+
+        ``name`` is that user or its issuer, because etcdctl ends a user's name at the first colon.
+        """
+        token, issuer = password.encode(), name.partition(":")[0]
+        if issuer not in self.access.accounts.issuers or not is_jwt(token):
+            return ""
+        caller = self.access.caller(token)
+        self.access.refresh_with_new_keys(caller)
+        if caller.rejection:
+            self._audit.record_denial(
+                Unauthenticated.code, f"to log in: {caller.rejection.reason}", "a JWT"
+            )
+            return ""
+        return caller.name if name in {caller.name, issuer_name_of(caller.name)} else ""
 
     def audit_failed_login(self, name: str) -> None:
         """Audit a login with a wrong password."""

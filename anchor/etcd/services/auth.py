@@ -100,6 +100,9 @@ class UserAdmin(Protocol):
     def change_keeping_admin(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
         """Write the records that the function returns. Return False if no admin would remain."""
 
+    def issuer_user(self, name: str, password: str) -> str:
+        """Return the user of a JWT that is sent as a password, or "" if it grants no access."""
+
     def audit_login(self, name: str, token: str) -> None:
         """Record a login that returns this token."""
 
@@ -119,7 +122,7 @@ class AuthService:
     def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
         """Exchange a password for a token.
 
-        One of the user's API tokens also works as a password.
+        One of the user's API tokens also works as a password, and so does an issuer's JWT.
         """
         name, password = request.name, request.password
         if not self._user_admin.is_auth_enabled():
@@ -130,6 +133,8 @@ class AuthService:
         accounts = self._read_accounts()
         if accounts.token_user(hash_token(password.encode())) == name:
             return self._log_in(name, password)
+        if issuer_user := self._user_admin.issuer_user(name, password):
+            return self._log_in(issuer_user, password)
         user = accounts.users.get(name, User())
         if not self._run_in_thread(
             name, verify_password, password, user.password, requester=current_requester.get()
