@@ -112,9 +112,10 @@ def test_help_lists_the_pages_after_the_subcommands() -> None:
     assert isinstance(shown, Show)
     assert not shown.is_page
     pages = shown.text.partition("\nManual (")[2]
-    tasks, topics = pages.split("  reference-TOPIC")
-    references = [f"reference-{topic}" for topic in re.findall(r"\w+", topics)]
-    assert {*re.findall(r"^  (\S+)", tasks, re.MULTILINE), *references} == {*manual.pages()}
+    listed = set()
+    for name, text in re.findall(r"^  (\S+)(.*(?:\n   .*)*)", pages, re.MULTILINE):
+        listed |= {name.replace("TOPIC", word) for word in re.findall(r"\w+", text)}
+    assert listed == {*manual.pages()}
 
 
 @pytest.mark.parametrize("subcommand", ["get", "member add", "dashboard", "snapshot", "recover"])

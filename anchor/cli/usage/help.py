@@ -131,13 +131,22 @@ def overview(program: str, names_by_task: Mapping[str, Iterable[str]]) -> str:
         (task, ", ".join(dict.fromkeys(name.split()[0] for name in names)))
         for task, names in names_by_task.items()
     )
-    summaries = manual.pages()
-    references = [name for name in summaries if name.startswith("reference-")]
-    rows = [(name, summary) for name, summary in summaries.items() if name not in references]
-    topics = ", ".join(name.removeprefix("reference-") for name in references)
-    pages = _format_columns([*rows, ("reference-TOPIC", topics)])
+    pages = _format_columns(_page_rows().items())
     text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=_EXIT_CODES, pages=pages)
     return text.rstrip()
+
+
+def _page_rows() -> dict[str, str]:
+    """Return the summary of each page. Pages such as ``reference-api`` share a row of topics."""
+    rows: dict[str, str] = {}
+    topics: dict[str, list[str]] = {}
+    for name, summary in manual.pages().items():
+        series, _, topic = name.partition("-")
+        if topic:
+            topics.setdefault(f"{series}-TOPIC", []).append(topic)
+        else:
+            rows[name] = summary
+    return rows | {series: ", ".join(names) for series, names in topics.items()}
 
 
 def usage_hint(program: str, *, first_time: bool) -> str:
