@@ -71,7 +71,7 @@ class Tool(NamedTuple):
 # JSON is the one output of sops and dotenvx in which every password keeps its exact text.
 _FROM_JSON = " | anchor.pyz import - --format json --flatten ..."
 TOOLS = (
-    Tool("sops", b"ENC[AES256_GCM,", rb"ENC\[AES256_GCM,data:",
+    Tool("sops", b"ENC[AES256_GCM,", rb"ENC\[AES256_GCM,data:[^,\s]*+,iv:[\w+/=]++,tag:",
          "sops decrypt --output-type json {}" + _FROM_JSON),
     Tool("dotenvx", b"encrypted:B", rb"\bencrypted:B[A-Za-z0-9+/]{128}",
          "dotenvx get -f {}" + _FROM_JSON),

@@ -34,6 +34,16 @@ class PlainTexts:
 
     def __init__(self) -> None:
         self._inputs: list[dict[bytes, bytes]] = []
+        self._identity_key = b""
+
+    def check_identity(self, identity: Path | None) -> None:
+        """Evict all secrets if the identity has changed, so that a wrong one fails at once."""
+        try:
+            key = digest_key(identity)
+        except ValueError:
+            key = b""  # The next decryption reports it.
+        if key != self._identity_key:
+            self._inputs, self._identity_key = [], key
 
     def find(self, stored: bytes) -> bytes | None:
         """Return the plain text of a stored value, if it is known."""
@@ -55,6 +65,7 @@ def decrypted(
     if not keys.encrypted_names:
         return keys
     known, secrets = known or PlainTexts(), {}
+    known.check_identity(identity)
     prefixes = {prefix: dict(values) for prefix, values in keys.prefixes.items()}
     for name in keys.encrypted_names:
         prefix, stored = keys.key_of(name).removesuffix(name), keys.keys[name]

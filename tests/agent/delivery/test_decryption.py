@@ -7,6 +7,7 @@ import pytest
 
 from anchor.agent.delivery.file_target import FileTarget
 from anchor.agent.delivery.source import Input
+from anchor.agent.delivery.target import DeliveryError
 from anchor.cli.commands.configure import exec as exec_command
 from anchor.client.encryption import encrypt
 from tests.backup.locations.keys import new_identity
@@ -50,3 +51,7 @@ def test_only_new_ciphertext_is_decrypted(renderer, tmp_path, monkeypatch):
     assert count_for(1, 0, 1, 1, 1, 1, 0) == 1  # as while a rollout holds the earlier keys
     assert count_for(2, 3, 4) == 3
     assert count_for(0) == 1  # Old secrets do not pile up in memory.
+    (tmp_path / "key").unlink()
+    new_identity(tmp_path / "key")
+    with pytest.raises(DeliveryError, match="not encrypted for"):  # as the next start would
+        render(versions[0])

@@ -120,6 +120,15 @@ def test_import_encrypts_the_selected_keys_and_guards_the_others(
     assert (opened(client, f"{app}TOKEN", ann), opened(client, key, ann)) == (b"t", b"new")
 
 
+def test_a_password_inside_a_list_is_not_left_in_clear(anchor, client, app, ann, tmp_path):
+    (file := tmp_path / "in.yaml").write_text("password: a\nusers: [{name: u, password: b}]\n")
+    load = partial(anchor, "import", file, "--flatten", f"--prefix={app}", ann.recipient)
+    assert "its field password would be stored in clear" in load("--encrypt=*password*").err
+    assert not client.keys(app).entries
+    assert load("--encrypt=*password*", "--encrypt=users").code == 0
+    assert b'"b"' in opened(client, f"{app}users", ann)
+
+
 @pytest.mark.parametrize("has_secret", [False, True])
 def test_prune_deletes_secrets_only_if_the_input_has_some(
     anchor, client, app, key, ann, tmp_path, has_secret

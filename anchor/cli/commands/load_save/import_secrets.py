@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
 
 _MARKERS = {b'"base64"', ENCRYPTION_MARKER, *(tool.marker for tool in TOOLS)}
+_JSON_NAME = re.compile(rb'"([^"\\]{1,200})":')
 
 
 def stored_value(plan: RunSubcommand, key: bytes, value: bytes) -> bytes:
@@ -32,16 +34,30 @@ def stored_value(plan: RunSubcommand, key: bytes, value: bytes) -> bytes:
 
 
 def check_patterns(plan: RunSubcommand, chunks: Iterable[bytes]) -> None:
-    """Raise ImportFormatError for an unused pattern, whose typo would leave a password in clear."""
-    unused = list(plan.options["encrypt"])
-    for key, _ in puts(chunks):
+    """Raise an error if a password would stay in clear although a pattern was meant for it.
+
+    That is an ImportFormatError for an unused pattern, and a SecretError for a field in a list.
+    """
+    patterns = unused = plan.options["encrypt"]
+    for key, value in puts(chunks):
         unused = [each for each in unused if not _matches(key, each)]
+        if value.startswith(b"[") and not any(_matches(key, each) for each in patterns):
+            _check_list(key, value, patterns)
     if unused:
         reason = (
             f"--encrypt '{printable(unused[0], 100)}' matches no key of the input; a pattern "
             "must match a whole name as the input has it, as in '*password*'"
         )
         raise ImportFormatError(Effect.NONE.explain(reason, "imported"))
+
+
+def _check_list(key: bytes, value: bytes, patterns: Iterable[str]) -> None:
+    for name in _JSON_NAME.findall(value):
+        if any(_matches(b"%b/%b" % (key, name), each) for each in patterns):
+            field = printable(os.fsdecode(name))
+            cause = f"is a list, so its field {field} would be stored in clear"
+            advice = "add an --encrypt that names this key, which encrypts the whole list"
+            raise SecretError(key, f"{Effect.NONE.explain(cause, 'imported')}; {advice}", ERROR)
 
 
 def _matches(key: bytes, pattern: str) -> bool:
