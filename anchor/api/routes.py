@@ -31,6 +31,7 @@ from anchor.api.admin.health import (
     liveness_checks,
     report_checks,
 )
+from anchor.api.admin.issuers import delete_issuer, list_issuers, put_issuer
 from anchor.api.admin.key_searches import KeySearches
 from anchor.api.admin.membership import (
     add_member,
@@ -181,6 +182,9 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("DELETE", "/users/{name}", _ACCOUNTS, partial(delete_user, users)),
         Route("POST", "/users/{name}/tokens", _ACCOUNTS, partial(create_token, users, limits)),
         Route("DELETE", "/tokens/{token_id}", _ACCOUNTS, partial(revoke_token, users)),
+        Route("GET", "/issuers", _ACCOUNTS, partial(list_issuers, users)),
+        Route("PUT", "/issuers/{name}", _ACCOUNTS, partial(put_issuer, store, limits)),
+        Route("DELETE", "/issuers/{name}", _ACCOUNTS, partial(delete_issuer, users)),
         # etcd's API
         Route("POST", "/v3/{call:path}", Requirement.CALL, gateway.serve),
         Route("POST", "/v3beta/{call:path}", Requirement.CALL, gateway.serve),

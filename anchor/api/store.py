@@ -14,6 +14,7 @@ from anchor.api.auth.authorized_reads import AuthorizedReads
 from anchor.api.auth.authorized_requests import AuthorizedRequests
 from anchor.api.auth.authorized_watches import AuthorizedWatches
 from anchor.api.auth.authorizer import Authorizer
+from anchor.api.auth.issuer_keys import IssuerKeys
 from anchor.api.auth.ownership import SessionOwnership
 from anchor.api.auth.user_admin import UserAdmin, member_ids
 from anchor.node.store import Store
@@ -35,6 +36,7 @@ class ApiStore(Store):
 
     authorizer: Authorizer
     user_admin: UserAdmin
+    issuer_keys: IssuerKeys
     submit_as: SubmitAs
 
 
@@ -67,6 +69,8 @@ def with_authorization(
     requests = AuthorizedRequests(source, authorizer, ownership)
     admin = authorized_admin(store.admin, authorizer, certificate)
     store.admin.inspection.register("status", lambda _parameters: admin.status())
+    user_admin = UserAdmin(store, access, timeout_seconds, authorizer.audit)
+    issuer_keys = IssuerKeys(store, user_admin, authorizer.audit)
     return ApiStore(
         submit=requests.submit,
         reads=AuthorizedReads(source.reads, authorizer, ownership),
@@ -74,7 +78,8 @@ def with_authorization(
         admin=admin,
         state=store.state,
         authorizer=authorizer,
-        user_admin=UserAdmin(store, access, timeout_seconds, authorizer.audit),
+        user_admin=user_admin,
+        issuer_keys=issuer_keys,
         submit_as=auditor.with_caller(requests.submit_as) if auditor else requests.submit_as,
     )
 

@@ -7,8 +7,8 @@
 - Connections: ``tls_handshake.py`` establishes them, and ``tls.py`` makes them look like sockets.
 - Users: ``users.py`` defines the replicated records, and ``access_policy.py`` identifies callers
   and defines what each route requires. ``token_review.py`` finds tokens that need attention.
-  ``passwords.py`` hashes and verifies passwords. ``issuers.py`` describes the issuers of JWTs, and
-  ``jwts.py`` verifies their tokens.
+  ``passwords.py`` hashes and verifies passwords. ``issuers.py`` describes the issuers of JWTs,
+  ``key_download.py`` fetches their keys, and ``jwts.py`` verifies their tokens.
 """
 
 from __future__ import annotations

@@ -13,6 +13,8 @@ import re
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
+from anchor.conventions.text import printable
+
 Key: TypeAlias = dict[str, str]
 """The public members of a JSON Web Key (RFC 7517)."""
 
@@ -21,6 +23,10 @@ ISSUER_NAME_RULE = (
 )
 
 _JWT = re.compile(rb"[\w=-]++\.[\w=-]++\.[\w=-]*+")  # No other token has this form.
+_CERTIFICATE = re.compile(
+    r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\r\n\t ]+-----END CERTIFICATE-----"
+)
+_PRIVATE_MEMBERS = {"d", "p", "q", "dp", "dq", "qi", "oth", "k"}  # RFC 7518 §7.5.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,3 +77,28 @@ def issuer_name_of(user: str) -> str:
     """Return the issuer that a user's or a group's name would belong to, or ""."""
     match = re.match(r"([^:/]+)[:/]", user)
     return match[1] if match else ""
+
+
+def is_https_url(text: str) -> bool:
+    """Return whether keys may be fetched from this URL. It must have a host, and no credentials."""
+    return re.fullmatch(r"https://[^\s/?#@]+(/\S*)?", text) is not None
+
+
+def key_ids(keys: list[Key]) -> list[str]:
+    """Return the IDs of keys, in a form that is safe to print."""
+    return [printable(key.get("kid", "(none)"), 100) for key in keys]
+
+
+def check_public(key_set: object) -> None:
+    """Raise ValueError if a key set, or a single key in its place, has a secret."""
+    listed = key_set.get("keys") if isinstance(key_set, dict) else key_set
+    keys = listed if isinstance(listed, list) else [key_set]
+    if any(isinstance(key, dict) and key.keys() & _PRIVATE_MEMBERS for key in keys):
+        raise ValueError("it has a private key; give only the public keys that the issuer serves")
+
+
+def certificates_in(pem: str) -> str:
+    """Return the certificates in PEM text, without comments and keys. Raises ValueError if none."""
+    if not (certificates := _CERTIFICATE.findall(pem)):
+        raise ValueError("it has no certificate in PEM format")
+    return "".join(f"{each}\n" for each in certificates)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 SKEW_SECONDS = 60  # for ``iat`` and ``nbf``
 # Several issuers give their tokens a day, and some also backdate them by a few minutes.
 MAX_LIFETIME_HOURS = 25
+MAX_KEYS = 100
 
 _ALGORITHMS = {
     "EdDSA",
@@ -39,6 +40,8 @@ def usable_keys(key_set: object) -> list[Key]:
     listed = key_set.get("keys") if isinstance(key_set, dict) else None
     if not isinstance(listed, list):
         raise ValueError('it is not a JSON Web Key Set, which is an object with the list "keys"')  # noqa: TRY004 - bad input
+    if len(listed) > MAX_KEYS:
+        raise ValueError(f"it has {len(listed)} keys; the limit is {MAX_KEYS}")
     keys = [
         {name: each[name] for name in _PUBLIC_MEMBERS if isinstance(each.get(name), str)}
         for each in listed

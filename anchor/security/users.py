@@ -12,6 +12,7 @@
 - ``auth-enabled``: ``auth enable`` has closed the cluster to clients without credentials
 - ``implied-root``: the role ``root`` was created by granting it, so it can still be added
 - ``issuer/NAME``: an issuer of JWTs. Versions up to 0.9.0 ignore it.
+- ``former-issuer/NAME``: the URL of a removed issuer, which may return to the users that it left
 - ``~keys/NAME``: the keys that were last fetched from that issuer
 - ``~open/ID``: this member is permissive
 - ``~logins``: the keys that sign login tokens, and when the newest was created
@@ -47,7 +48,7 @@ USER, ROLE, TOKEN, ENTERED, OPEN = b"user/", b"role/", b"token/", b"entered/", b
 LOGINS, AUTH_ENABLED = b"~logins", b"auth-enabled"
 IMPLIED_ROOT = b"implied-root"
 IDENTITY, REMOVED = b"identity/", b"removed/"
-ISSUER, FETCHED_KEYS = b"issuer/", b"~keys/"
+ISSUER, FORMER_ISSUER, FETCHED_KEYS = b"issuer/", b"former-issuer/", b"~keys/"
 
 ADMINISTRATOR = "admin"
 """The name of the first user, who owns the administrator token."""

@@ -9,6 +9,7 @@ from anchor.api.openapi import (
     common,
     diagnostics,
     history,
+    issuers,
     keys,
     membership,
     monitoring,
@@ -39,6 +40,7 @@ _AREAS = {
     "membership": (membership, "Members, the leader and backups."),
     "witness": (witness, "The tiebreaker for an even number of voters."),
     "users": (users, "Users, tokens and permissions."),
+    "issuers": (issuers, "The issuers whose JWTs work as tokens."),
 }
 _INTRODUCTION = """\
 anchor is a strongly consistent key-value store. Any node serves any request.

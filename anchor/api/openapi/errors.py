@@ -41,7 +41,9 @@ ERRORS = {
     409: {
         "membership_conflict": "Another member has this ID or address.",
         "incarnation_conflict": "The member with this ID had a different data directory.",
-        "user_exists": "The user exists with other permissions.",
+        "user_exists": "The user has other permissions, or a user starts with the issuer's name.",
+        "tls_required": "An issuer needs a node that runs with `--secure`.",
+        "member_not_ready": "A member is too old for issuers, or does not respond.",
         "last_administrator": "No administrator would remain.",
         "last_voter": "No voter would remain.",
         "quorum_would_be_lost": "Too few of the remaining voters are reachable.",
@@ -79,6 +81,7 @@ ERRORS = {
         "witness_unreachable": "A voter cannot access the location of the new witness.",
         "witness_unsafe": "The location lacks atomic conditional writes, or is unsafe.",
         "witness_not_shared": "The voters see different storage at that location.",
+        "keys_unavailable": "The node cannot fetch the keys of the issuer.",
         "sequence_reused": "A different request already used this sequence number.",
         "idempotency_key_reused": "A different request already used this key.",
         "unsupported_protocol": "The joining node's version is too old for the cluster.",

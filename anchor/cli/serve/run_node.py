@@ -267,6 +267,8 @@ def _with_authorization(
     permanent.spawn(reconciler.run)
     expiry = TokenExpiry(store.authorizer.access, node_store.state.access_change_callbacks)
     permanent.spawn(expiry.run)
+    store.authorizer.access.on_unknown_key = store.issuer_keys.on_unknown_key
+    permanent.spawn(store.issuer_keys.run)
     return store
 
 
