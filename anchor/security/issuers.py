@@ -18,6 +18,7 @@ from anchor.conventions.text import printable
 Key: TypeAlias = dict[str, str]
 """The public members of a JSON Web Key (RFC 7517)."""
 
+ISSUER_NAME = "[A-Za-z][A-Za-z0-9_-]{0,31}"
 ISSUER_NAME_RULE = (
     "an issuer's name has up to 32 letters, digits, - and _, and starts with a letter"
 )
@@ -70,7 +71,7 @@ def is_jwt(token: bytes) -> bool:
 
 def is_issuer_name(text: str) -> bool:
     """Return whether an issuer may have this name."""
-    return re.fullmatch(r"[A-Za-z][\w-]{0,31}", text, re.ASCII) is not None
+    return re.fullmatch(ISSUER_NAME, text) is not None
 
 
 def issuer_name_of(user: str) -> str:

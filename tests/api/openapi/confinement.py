@@ -8,6 +8,7 @@ sent, so no phase or check of schemathesis can avoid it.
   loopback port that the test has bound and on which nothing listens.
 - A node accesses the location of a witness, so each is replaced with a path that does not exist,
   below the test's own directory.
+- A node fetches keys from the URL of an issuer, so each is replaced with such a port too.
 - A long poll waits for a millisecond, and an endless stream is closed after its headers.
 - A load test is only planned.
 - The administrator, whose token the requests carry, is neither changed nor deleted.
@@ -52,6 +53,8 @@ class Confinement:
             request.prepare_body(self._with_owned_addresses(request.body), None)
         if path.startswith("/witness") and request.body:
             request.prepare_body(_with_location(request.body, self._location), None)
+        if path.startswith("/issuers") and request.body:
+            request.prepare_body(_with_url(request.body, f"https://{self._addresses[0]}"), None)
         if path == "/bench" and request.method == "POST":
             request.prepare_body(_as_dry_run(request.body), None)
         response = self._send(adapter, request, **{**options, "proxies": {}, "stream": True})
@@ -87,6 +90,16 @@ def _with_location(body, owned):
         return b"not JSON"
     if isinstance(fields, dict) and isinstance(fields.get("location"), str):
         fields["location"] = owned if _LOCATION.match(fields["location"]) else "(no location)"
+    return json.dumps(fields).encode()
+
+
+def _with_url(body, owned):
+    try:
+        fields = json.loads(body)
+    except ValueError:
+        return b"not JSON"
+    if isinstance(fields, dict) and "://" in str(fields.get("url")):
+        fields["url"] = owned
     return json.dumps(fields).encode()
 
 
