@@ -17,6 +17,7 @@ PROGRAM = "./anchor.pyz"
 COMMANDS = {name: each for name, each in all_commands().items() if name not in {"", "help"}}
 NAMES = sorted({*COMMANDS, *(name.split()[0] for name in COMMANDS)})
 CONNECTION = {each for each in (*SUBCOMMAND_OPTIONS, CONFIG_OPTION) if each.name != "consistency"}
+REFERENCE = {each.heading: each.markdown for each in manual.sections("reference-commands")}
 
 
 def plan(line):
@@ -41,7 +42,7 @@ def test_help_starts_with_examples_that_parse(name, tmp_path, monkeypatch):
 @pytest.mark.parametrize("name", NAMES)
 def test_help_ends_with_a_page_that_covers_the_subcommand(name):
     page = plan(f"{name} --help").text.rpartition(f"\nManual: {PROGRAM} help ")[2]
-    assert page in manual.pages().keys() - {"reference-cli", "releases"}  # these only list it
+    assert page in manual.pages().keys() - {"reference-commands", "releases"}  # only lists
     text = " ".join((manual.DIRECTORY / f"{page}.md").read_text().split())
     is_covered = bool(re.search(rf"(anchor\.pyz |`){name}[ `]", text))
     assert is_covered, f"{page}.md does not show {name}"
@@ -55,6 +56,13 @@ def test_help_lists_its_own_flags_and_has_one_line_on_connecting(name):
     assert not listed & {each.flag for each in CONNECTION}
     if flags & CONNECTION:
         assert re.match(r"Connecting: --endpoints .*'help connecting'", text.splitlines()[-2])
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_the_reference_explains_the_flags_of_the_help(name):
+    flags = re.findall(r"^  (?:-\w, )?(--[a-z-]+)", plan(f"{name} --help").text, re.MULTILINE)
+    listed = re.findall(r"^- `(?:-\w, )?(--[a-z-]+).*`: ", REFERENCE.get(name, ""), re.MULTILINE)
+    assert listed == [flag for flag in flags if flag != "--consistency"]
 
 
 def test_help_connecting_has_the_connection_flags():

@@ -72,12 +72,9 @@ class Help(NamedTuple):
 
 def subcommand_help(program: str, parts: Help) -> str:
     """Return the ``--help`` text of one subcommand or action."""
-    usage, *command = re.split(r"(?= \[?-- )", parts.synopsis)  # options precede "-- COMMAND"
-    if parts.flags or parts.connects:
-        usage += " [options]"
     sections = [
         _format_examples(program, parts.examples),
-        f"Usage: {program} {usage}{''.join(command)}\n  {parts.summary}",
+        f"Usage: {program} {usage_of(parts)}\n  {parts.summary}",
     ]
     if parts.flags:
         sections.append(f"Options\n{_format_options(parts.flags)}")
@@ -91,6 +88,13 @@ def subcommand_help(program: str, parts: Help) -> str:
     if parts.has_exit_codes:
         sections.append(_EXIT_CODES)
     return "\n\n".join((*sections, _footer(program, parts)))
+
+
+def usage_of(parts: Help) -> str:
+    """Return the synopsis with the place of the options, which precede ``-- COMMAND``."""
+    usage, *command = re.split(r"(?= \[?-- )", parts.synopsis)
+    options = " [options]" if parts.flags or parts.connects else ""
+    return "".join((usage, options, *command))
 
 
 def group_help(program: str, group: Sequence[Help]) -> str:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 MAX_RESULTS = 6
 _HEADING_SCORE = 3.0  # as much as about 20 mentions in the text
 _TASK_PAGE_FACTOR = 1.5  # A task page comes before the reference and the release notes.
+_SUBCOMMAND_FACTOR = 0.5  # That page repeats every --help, so it mentions almost any word.
 _ENDING = re.compile(r"(?<=\w{4})(?:ing|ed|es|e|s)$|(?<=\w{3})s$")
 
 
@@ -40,6 +41,8 @@ def _score(section: Section, patterns: Sequence[re.Pattern[str]]) -> float:
         if not mentions:
             return 0.0
         score += math.log1p(mentions) + (_HEADING_SCORE if pattern.search(section.heading) else 0)
+    if section.page == "reference-commands":
+        return score * _SUBCOMMAND_FACTOR
     is_task_page = not section.page.startswith(("reference-", "releases"))
     return score * _TASK_PAGE_FACTOR if is_task_page else score
 
