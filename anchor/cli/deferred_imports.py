@@ -62,6 +62,7 @@ _TABLE = {
     ".client.connections": "http.client",
     ".client.core.arguments": "uuid",
     ".client.core.callbacks": "inspect",
+    ".client.core.credentials": ".client.core.token_command",
     ".client.core.operations":
         "copy .client.core.elections .client.core.lock_protocol .client.core.lock_queue "
         ".client.core.watch_resume",

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
     from anchor.client.connections import Request
-    from anchor.client.core.token_file import FileToken
+    from anchor.client.core.token_file import ConnectionToken
 
 # A stream calls ``should_leave`` after this long a silence, and then at this interval.
 QUIET_SECONDS = 3.0
@@ -116,7 +116,7 @@ class BaseConnection(Generic[S_co]):
         endpoint: str,
         sock: S_co,
         auth_headers: Mapping[str, str],
-        token: FileToken | None = None,
+        token: ConnectionToken | None = None,
     ) -> None:
         self.endpoint = endpoint
         self.timed = sock

@@ -102,8 +102,8 @@ class Client(Closing):
     session. Tests can replace ``sleep``.
 
     ``ca`` is the CA certificate file for verifying nodes. The client authenticates with ``token``,
-    ``token_file``, or a client certificate in ``cert`` and ``key``. See
-    :mod:`anchor.client.core.credentials` for the defaults.
+    ``token_file``, the output of the shell command ``token_command``, or a client certificate in
+    ``cert`` and ``key``. See :mod:`anchor.client.core.credentials` for the defaults.
     """
 
     def __init__(  # noqa: PLR0913 - the client's options
@@ -119,10 +119,12 @@ class Client(Closing):
         key: StrPath | None = None,
         token: str | None = None,
         token_file: StrPath | None = None,
+        token_command: str | None = None,
     ) -> None:
         if sleep is not _sleep:
             reject_async(sleep)
-        options = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
+        tokens = {"token": token, "token_file": token_file, "token_command": token_command}
+        options = {"ca": ca, "cert": cert, "key": key, **tokens}
         resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
         self._credentials = credentials
         self.connect = partial(connect, credentials=credentials)

@@ -26,7 +26,7 @@ from anchor.conventions.addresses import HTTP_PORT_OFFSET
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
-    from anchor.client.core.token_file import FileToken
+    from anchor.client.core.token_file import ConnectionToken
 
 STALL_FRACTION = 0.4
 """A transfer that makes no progress for this fraction of its timeout is retried."""
@@ -64,7 +64,7 @@ class NotSent(ExchangeError):  # noqa: N818 - reads as a condition
 
 
 class NotResolved(NotSent):
-    """The lookup of the host name is still running."""
+    """The lookup of the host name, or the token command, is still running."""
 
 
 class ConnectionBroken(ExchangeError):  # noqa: N818 - reads as a condition
@@ -110,8 +110,8 @@ class Response:
     body: bytes
     stream: Stream | None = None
     """The body of a streaming response."""
-    rejected_token: FileToken | None = None
-    """The token that got this 401, if it came from a file."""
+    rejected_token: ConnectionToken | None = None
+    """The token that got this 401, if it came from a file or a command."""
 
 
 class RetrySafety(enum.Enum):
@@ -222,8 +222,8 @@ class Connection(Protocol):
     OSError, HTTPException or ValueError.
     """
 
-    token: FileToken | None
-    """The token that it sends, if that came from a file."""
+    token: ConnectionToken | None
+    """The token that it sends, if that came from a file or a command."""
 
     async def write_request(self, request: Request, deadline: float) -> None:
         """Send a request. ``deadline`` is on the client's clock."""

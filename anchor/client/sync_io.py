@@ -12,6 +12,7 @@ import io
 import math
 import ssl
 import threading
+import time
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from anchor.client.base_io import BaseConnection, BaseSocket, Stream
@@ -140,6 +141,8 @@ async def connect_async(
     lookup_seconds: float = LOOKUP_WAIT_SECONDS,
 ) -> Connection:
     """``connect`` as a coroutine, for a pool. See ``open_socket`` for the last two arguments."""
+    if credentials and credentials.token_command:
+        await credentials.token_command.refresh(timeout, as_async_sleep(time.sleep))
     deadline = clock() + timeout
     host, port = host_and_port(endpoint)
 

@@ -60,6 +60,9 @@ def _run_with_client(
 ) -> int:
     subject = " ".join((plan.subcommand, *plan.operands[:1]))
     with connect(plan, sessions=subcommand.uses_sessions) as client:
+        credentials = client._credentials  # noqa: SLF001 - not for applications
+        if credentials and credentials.token_command:
+            credentials.token_command.log_in()
         try:
             with _retrying(client, plan.idempotency_key), _showing_searches():
                 return handler(client, plan)

@@ -288,6 +288,8 @@ CLIENT_OPTIONS: tuple[Option, ...] = (
     Option("token-file", "FILE", value_types.directory, _CLIENT,
            "file with the authentication token (default: the administrator token from the last "
            "'secure new')"),
+    Option("token-command", "COMMAND", value_types.shell_command, _CLIENT,
+           "shell command that prints the token; it runs again when the token is rejected"),
     Option("cert", "FILE", value_types.directory, _CLIENT, "client certificate for mutual TLS"),
     Option("key", "FILE", value_types.directory, _CLIENT, "private key for --cert"),
 )  # fmt: skip

@@ -259,6 +259,13 @@ def command(text: str) -> tuple[str, ...]:
     return tuple(words)
 
 
+def shell_command(text: str) -> str:
+    """Check a command that a shell will run."""
+    if not text.strip():
+        raise ValueError("the command is empty")
+    return text
+
+
 def directory(text: str) -> Path:
     """Parse a file or directory path, expanding ``~``."""
     if not text:

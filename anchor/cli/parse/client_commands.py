@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.cli.options.loader import Flags, read_flags, unknown_variables
+from anchor.cli.options.loader import read_flags, unknown_variables
 from anchor.cli.options.options import (
     CONFIG_OPTION,
     JSON_SWITCH,
@@ -60,7 +60,7 @@ def parse(name: str, arguments: Sequence[str], environ: Mapping[str, str], progr
     if problems:
         return UsageErrors(tuple(dict.fromkeys(problems)), _hint(line, subcommand))
     return replace(
-        connection_plan(name, sources, flags, subcommand.timeout_ms),
+        connection_plan(name, sources, subcommand.timeout_ms),
         operands=line.operands,
         options={
             each.name: sources.get(each.name)
@@ -80,9 +80,7 @@ def node_flag_errors(name: str) -> dict[str, str]:
     return {each.flag: f"is a node option; use --endpoints with {name}" for each in NODE_OPTIONS}
 
 
-def connection_plan(
-    name: str, sources: Sources, flags: Flags, timeout_ms: int | None = None
-) -> RunSubcommand:
+def connection_plan(name: str, sources: Sources, timeout_ms: int | None = None) -> RunSubcommand:
     """Return a plan that has only the connection options. ``timeout_ms`` replaces the default."""
     defaults = RunSubcommand(name, ())
     return replace(
@@ -92,7 +90,7 @@ def connection_plan(
         connect_timeout_ms=sources.get("timeout", defaults.connect_timeout_ms),
         consistency=sources.get("consistency", defaults.consistency),
         has_default_endpoints=sources.has_default_endpoints,
-        variables=credential_variables(sources, flags),
+        variables=credential_variables(sources),
     )
 
 

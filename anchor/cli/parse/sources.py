@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -52,6 +53,9 @@ _RECIPIENTS_PATH = RECIPIENT_OPTIONS[1]._replace(parse=value_types.directory)
 _CLIENT_SETTINGS = {
     each.name: each for each in (*SUBCOMMAND_OPTIONS, IDENTITY_OPTION, _RECIPIENTS_PATH)
 }
+_TOKEN_OPTIONS = ("token-file", "token-command")
+_TOKEN_VARIABLES = (TOKEN_VARIABLE, *(_CLIENT_SETTINGS[name].variable for name in _TOKEN_OPTIONS))
+"""In the order in which the client prefers them."""
 
 
 @dataclass(slots=True)
@@ -63,6 +67,7 @@ class Sources:
     all_read: bool = True  # if not, a seemingly missing option may be in the unreadable input
     variables: dict[str, str] = field(default_factory=dict)  # to set because of a client's file
     recipients_path: Path | None = None  # from a client's file
+    names_token: bool = False  # whether a flag or a client's file does
 
     @property
     def has_default_endpoints(self) -> bool:
@@ -126,6 +131,7 @@ def client_sources(
     """Merge a subcommand's flags with the variables of ``options``, and apply ``--config``."""
     from_environment = read_environment(environ, options, problems, flags.options)
     sources = Sources({**from_environment, **flags.options}, problems)
+    _select_token(sources, flags.options)
     inherited = read_environment(environ, (_CLIENT_CONFIG,), problems).get(_CLIENT_CONFIG.name)
     config = flags.options.get("config", inherited)
     if config is None or not isinstance(path := config.value, Path):
@@ -138,6 +144,8 @@ def client_sources(
     is_client_file = not is_flag or any(setting_name(key) in _CLIENT_SETTINGS for key in table)
     if is_client_file:
         unused = {each.name for each in SUBCOMMAND_OPTIONS if each not in options}
+        if flags.options.keys() & _TOKEN_OPTIONS:
+            unused.update(_TOKEN_OPTIONS)
         values = _client_settings(path, table, problems, {*flags.options, *unused})
         sources.recipients_path = Sources(values).get(_RECIPIENTS_PATH.name)
         values.pop(_RECIPIENTS_PATH.name, None)
@@ -192,14 +200,25 @@ def _contradicting_variables(
         value = given.value.absolute() if isinstance(given.value, Path) else given.value
         if value != values[name].value:
             yield _CLIENT_SETTINGS[name].variable
-    if "token-file" in values and environ.get(TOKEN_VARIABLE):
-        yield TOKEN_VARIABLE
+    if values.keys() & _TOKEN_OPTIONS:
+        compared = {option.variable for option in options}
+        yield from (name for name in _TOKEN_VARIABLES if name not in compared and environ.get(name))
+
+
+def _select_token(sources: Sources, values: Mapping[str, OptionValue]) -> None:
+    """If the flags or a client's file name a token, let it override the variables for a token."""
+    named = [name for name in _TOKEN_OPTIONS if name in values]
+    if len(named) > 1:
+        sources.add_problem("give either token-file or token-command, not both")
+    elif named:
+        sources.names_token = True
+        for name in {*_TOKEN_OPTIONS} - {*named}:
+            sources.given.pop(name, None)
 
 
 def _apply_client_settings(sources: Sources, values: Mapping[str, OptionValue]) -> None:
     sources.given |= values
-    if "token-file" in values:
-        sources.variables[TOKEN_VARIABLE] = ""
+    _select_token(sources, values)
     if "identity" in values:
         sources.variables[IDENTITY_OPTION.variable] = str(values["identity"].value)
 
@@ -248,16 +267,15 @@ def server_ca_file(node: Sources) -> Path | None:
     return shared_ca
 
 
-def credential_variables(sources: Sources, flags: Flags) -> Variables:
+def credential_variables(sources: Sources) -> Variables:
     """Return the credential options as environment variables, which child processes inherit."""
-    options = {option.name: option.variable for option in CLIENT_OPTIONS}
-    variables = sources.variables | {
-        options[name]: str(sources.get(name).absolute())
-        for name in options.keys() - {"endpoints"}
-        if sources.get(name) is not None
-    }
-    if "token-file" in flags.options:
-        variables[TOKEN_VARIABLE] = ""  # --token-file overrides ANCHOR_TOKEN
+    variables = dict(sources.variables)
+    for option in CLIENT_OPTIONS:
+        if option.name != "endpoints" and (value := sources.get(option.name)) is not None:
+            variables[option.variable] = str(value.absolute() if isinstance(value, Path) else value)
+    if sources.names_token:  # Clear the variables that the client would prefer.
+        for name in takewhile(lambda each: each not in variables, _TOKEN_VARIABLES):
+            variables[name] = ""
     return tuple(sorted(variables.items()))
 
 

@@ -37,6 +37,7 @@ NO_TOKEN = (
 )
 
 _DESCRIBING_SUBCOMMANDS = ("doctor", "status")
+_TOKEN_VARIABLES = {VARIABLES["token_file"], VARIABLES["token_command"]}
 _PROBE_SECONDS = 1.0
 
 
@@ -52,7 +53,7 @@ def apply(plan: P) -> P:
     if needs_ca:
         variables[VARIABLES["ca"]] = str(ca)
     installed = replace(plan, variables=tuple(variables.items()), is_installed_node=True)
-    would_expose_token = not ca and VARIABLES["token_file"] in variables
+    would_expose_token = not ca and variables.keys() & _TOKEN_VARIABLES
     if _only_describes(plan) and not would_expose_token and _is_closed(default):
         print_note(f"nothing listens on {default}; using the installed node of {SETTINGS_FILE}")
         return replace(installed, endpoints=(endpoint if ca else f"http://{endpoint}",))
@@ -64,7 +65,7 @@ def apply(plan: P) -> P:
 
 def lacks_token(plan: RunSubcommand) -> bool:
     """Return whether the plan goes to the installed node with nothing that identifies a user."""
-    identifies_user = dict(plan.variables).keys() & {VARIABLES["token_file"], VARIABLES["cert"]}
+    identifies_user = dict(plan.variables).keys() & {*_TOKEN_VARIABLES, VARIABLES["cert"]}
     return plan.is_installed_node and not (identifies_user or find_default_directory(os.environ))
 
 

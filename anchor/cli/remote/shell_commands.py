@@ -39,10 +39,13 @@ def arguments_for(plan: RunSubcommand, *words: str) -> str:
 
 
 def credential_flags(plan: RunSubcommand, *, without: str = "") -> str:
-    """Return the flags that name the plan's credential files, each quoted and after a space."""
-    files = dict(plan.variables)
+    """Return the flags that name the plan's credentials, each quoted and after a space."""
+    files = {name: value for name, value in plan.variables if value}
+    # As flags, the settings that the client has ignored would take precedence.
+    if uses_token_variable(plan) or "ANCHOR_TOKEN_FILE" in files:
+        files.pop("ANCHOR_TOKEN_COMMAND", None)
     if uses_token_variable(plan):
-        files.pop("ANCHOR_TOKEN_FILE", None)  # as a flag, it would take precedence
+        files.pop("ANCHOR_TOKEN_FILE", None)
     options = (each for each in CLIENT_OPTIONS if each.variable in files and each.name != without)
     return "".join(f" {each.flag}={_shell_word(files[each.variable])}" for each in options)
 

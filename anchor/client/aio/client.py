@@ -64,8 +64,10 @@ class Client(
         key: StrPath | None = None,
         token: str | None = None,
         token_file: StrPath | None = None,
+        token_command: str | None = None,
     ) -> None:
-        options = {"ca": ca, "cert": cert, "key": key, "token": token, "token_file": token_file}
+        tokens = {"token": token, "token_file": token_file, "token_command": token_command}
+        options = {"ca": ca, "cert": cert, "key": key, **tokens}
         resolved, credentials = find_credentials(parse_endpoints(endpoints), options)
         pool = ConnectionPool(partial(connect, credentials=credentials), MAX_CONCURRENT_CALLS)
         super().__init__(

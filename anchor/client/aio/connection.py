@@ -48,6 +48,8 @@ async def connect(
     endpoint: str, timeout: float, credentials: Credentials | None = None
 ) -> Connection:
     """Connect to an endpoint. Raises NotSent."""
+    if credentials and credentials.token_command:
+        await credentials.token_command.refresh(timeout, asyncio.sleep)
     deadline = clock() + timeout
     host, port = host_and_port(endpoint)
 

@@ -1,8 +1,9 @@
 """The client's TLS settings and authentication credentials.
 
 Arguments override the environment (``ANCHOR_CA``, ``ANCHOR_CERT``, ``ANCHOR_KEY``,
-``ANCHOR_TOKEN_FILE``, ``ANCHOR_TOKEN``), which overrides the default directory: the one that this
-user last created with ``secure new``. The endpoint decides whether TLS is used:
+and the first of ``ANCHOR_TOKEN``, ``ANCHOR_TOKEN_FILE`` and ``ANCHOR_TOKEN_COMMAND``), which
+overrides the default directory: the one that this user last created with ``secure new``. The
+endpoint decides whether TLS is used:
 
 - ``https://host:port`` uses TLS, and ``http://host:port`` does not.
 - ``host:port`` uses TLS if the client has any of these settings. If they come only from the default
@@ -22,6 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from anchor.client.connections import NotSent, connecting
+from anchor.client.core.token_command import shared_command
 from anchor.client.core.token_file import TokenFile, check_token, describe_read_failure
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import BadCredentials
@@ -32,12 +34,12 @@ from anchor.security.tokens import PLAINTEXT_PREFIX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from anchor.client.core.token_file import FileToken
+    from anchor.client.core.token_file import ConnectionToken
 
 S = TypeVar("S")
 StrPath: TypeAlias = "str | os.PathLike[str]"
-Authorization: TypeAlias = "tuple[dict[str, str], FileToken | None]"
-"""The Authorization header, if any, and its token if that comes from a file."""
+Authorization: TypeAlias = "tuple[dict[str, str], ConnectionToken | None]"
+"""The Authorization header, if any, and its token if that comes from a file or a command."""
 
 VARIABLES = {
     "ca": "ANCHOR_CA",
@@ -45,8 +47,9 @@ VARIABLES = {
     "key": "ANCHOR_KEY",
     "token": "ANCHOR_TOKEN",
     "token_file": "ANCHOR_TOKEN_FILE",
+    "token_command": "ANCHOR_TOKEN_COMMAND",
 }
-_TOKEN_SETTINGS = {"token", "token_file"}
+_TOKEN_SETTINGS = {"token", "token_file", "token_command"}
 
 _NOT_TLS_REASONS = {
     "HTTP_REQUEST", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL",
@@ -87,8 +90,10 @@ class Credentials:
         self._token_file = TokenFile(token_path) if token_path else None
         if preload and self._token_file:
             self._token_file.preload()
+        command = settings.get("token_command")
+        self.token_command = shared_command(command) if command else None
         self._files = tuple(filter(None, (self._ca_file, *self._cert_and_key)))
-        has_only_token = directory is None and settings.keys() <= _TOKEN_SETTINGS
+        has_only_token = directory is None and settings.keys() <= {"token", "token_file"}
         self._is_plaintext = has_only_token and bool(self.plaintext_authorization()[0])
         self._cached: tuple[list[int], ssl.SSLContext] | None = None
 
@@ -142,8 +147,8 @@ class Credentials:
 
     def authorization(self) -> Authorization:
         """Return the authorization for a new connection. Raises BadCredentials."""
-        if self._token_file:
-            token = self._token_file.current()
+        if source := self._token_file or self.token_command:
+            token = source.current()
             return {"Authorization": f"Bearer {token.text}"}, token
         if not self._token:
             return {}, None
@@ -192,8 +197,8 @@ def find_credentials(
     The credentials are None if the client does not use TLS.
     """
     settings = {name: os.fspath(value) for name, value in arguments.items() if value}
-    if settings.keys() >= _TOKEN_SETTINGS:
-        raise ValueError("pass either token or token_file, not both")
+    if len(settings.keys() & _TOKEN_SETTINGS) > 1:
+        raise ValueError("pass either token or token_file or token_command, not several")
     for name, variable in VARIABLES.items():
         is_set = name in settings or (name in _TOKEN_SETTINGS and _TOKEN_SETTINGS & settings.keys())
         if not is_set and (value := os.environ.get(variable)):
@@ -209,7 +214,7 @@ async def open_connection(
     endpoint: str,
     credentials: Credentials | None,
     open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],
-) -> tuple[S, dict[str, str], FileToken | None]:
+) -> tuple[S, dict[str, str], ConnectionToken | None]:
     """Open a socket, with TLS if the endpoint uses it; return it and its ``Authorization``.
 
     Raises NotSent or BadCredentials.

@@ -14,7 +14,7 @@ import contextlib
 import math
 import time
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from anchor.client.clock import clock
 from anchor.client.errors import BadCredentials, ClientError
@@ -55,15 +55,15 @@ class TokenFile:
         except OSError as error:
             return isinstance(error, FileNotFoundError)
 
-    def current(self) -> FileToken:
+    def current(self) -> ConnectionToken:
         """Return the token for a new connection. Raises BadCredentials if there never was one."""
         stamp = self.stamp()
         try:
-            return FileToken(self._read(), self, stamp)
+            return ConnectionToken(self._read(), self, stamp)
         except BadCredentials:
             if not self._token:
                 raise
-        return FileToken(self._token, self, stamp)
+        return ConnectionToken(self._token, self, stamp)
 
     def stamp(self) -> tuple[int, ...]:
         """Return a value that changes with the file."""
@@ -101,24 +101,37 @@ class TokenFile:
         return token
 
 
-class FileToken(NamedTuple):
-    """The token of one connection, and the state of the file from which it was read."""
+class TokenSource(Protocol):
+    """A token file or a token command."""
+
+    def stamp(self) -> tuple[int, ...]:
+        """Return a value that changes when connections should get the token again."""
+
+    def reason_to_retry(self, token: str, rejection: ClientError) -> ClientError | None:
+        """Return None if the rejection of a token is final, or else the error for a timeout."""
+
+
+class ConnectionToken(NamedTuple):
+    """The token of one connection, and the state of the file or command that supplied it."""
 
     text: str
-    file: TokenFile
+    source: TokenSource
     stamp: tuple[int, ...]
 
     def __repr__(self) -> str:
-        return "FileToken(...)"
+        return "ConnectionToken(...)"
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the file has changed since."""
-        return self.file.stamp() != self.stamp
+        """Whether the source has changed since."""
+        return self.source.stamp() != self.stamp
 
     def reason_to_retry(self, rejection: ClientError) -> ClientError | None:
-        """See :meth:`TokenFile.reason_to_retry`."""
-        return self.file.reason_to_retry(self.text, rejection)
+        """See :meth:`TokenSource.reason_to_retry`."""
+        return self.source.reason_to_retry(self.text, rejection)
+
+
+FileToken = ConnectionToken  # the released name
 
 
 def check_token(token: str, source: str) -> None:

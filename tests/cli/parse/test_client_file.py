@@ -117,3 +117,21 @@ def test_recipients_apply_only_where_they_are_required(file):
     (file.parent / "team.txt").write_text(ours)
     assert plan("reencrypt a/", ANCHOR_CLIENT_CONFIG=str(file)).recipients == {ours}
     assert not plan(f"put k v {config}").recipients
+
+
+def test_token_command_overrides_the_other_tokens(file):
+    expected = {"ANCHOR_TOKEN": "", "ANCHOR_TOKEN_FILE": "", "ANCHOR_TOKEN_COMMAND": "login"}
+    other = file.with_name("other.toml")
+    other.write_text('token-command = "login"\n')
+    for flags in (
+        "--token-command login",
+        f"--token-command login --config {file}",
+        f"--config {other}",
+    ):
+        assert dict(plan(f"get k {flags}", **PRODUCTION).variables).items() >= expected.items()
+    variables = dict(plan(f"get k --config {other} --token-file /t", **PRODUCTION).variables)
+    assert (variables["ANCHOR_TOKEN_FILE"], variables.get("ANCHOR_TOKEN_COMMAND")) == ("/t", None)
+    lines = usage_errors("get k", ANCHOR_CLIENT_CONFIG=str(other), **PRODUCTION)
+    assert lines[1].startswith("ANCHOR_TOKEN_FILE contradicts")
+    (line,) = usage_errors("get k --token-file /t --token-command login")
+    assert line == "give either token-file or token-command, not both"

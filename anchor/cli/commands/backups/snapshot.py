@@ -206,7 +206,7 @@ def _parse(line: CommandLine) -> Plan:
     )
     if action == "save":
         sources = client_sources(flags, line.environ, SUBCOMMAND_OPTIONS, problems)
-        source = connection_plan("snapshot", sources, flags)
+        source = connection_plan("snapshot", sources)
         return line.usage_errors() if problems else replace(plan, source=source)
     if action == "restore":
         node = _plan_restored_node(flags, line.environ, problems)

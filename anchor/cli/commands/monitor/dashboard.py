@@ -31,6 +31,7 @@ from anchor.cli.terminal.errors import StartError
 from anchor.cli.terminal.output import OK
 from anchor.cli.usage.help import Help
 from anchor.client import Client, ClientError
+from anchor.client.core.credentials import find_credentials
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -65,6 +66,9 @@ def run(plan: RunDashboard) -> int:
     os.environ.update(plan.variables)
     if reason := unsupported_reason(os.environ):
         raise StartError(f"dashboard: {reason}. Use the status and members subcommands instead.")
+    _, credentials = find_credentials(plan.endpoints, {})
+    if credentials and credentials.token_command:  # A prompt must precede the full screen.
+        credentials.token_command.log_in()
     live = LiveDashboard(plan.endpoints, save_backup, is_read_only=plan.is_read_only)
     theme = plan.theme or ("mono" if os.environ.get("NO_COLOR") else "dark")
     ascii_only = plan.ascii_only or not supports_unicode(os.environ)
@@ -200,7 +204,7 @@ def _parse(line: CommandLine) -> Plan:
     return replace(
         dashboard_plan(sources.get("endpoints", DEFAULT_ENDPOINTS), sources),
         has_default_endpoints=sources.has_default_endpoints,
-        variables=credential_variables(sources, line.flags),
+        variables=credential_variables(sources),
         warnings=tuple(unknown_variables(line.environ)),
     )
 

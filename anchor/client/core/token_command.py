@@ -1,0 +1,187 @@
+"""A token that a shell command prints, and that the same command replaces after a rejection.
+
+The command runs when the first connection is opened, and again once its token has got 401. It runs
+in a thread, so it blocks no event loop, and it outlives the call that started it. All clients of a
+process share its runs, so that a person logs in only once.
+
+As with a token file, the last token stays in use while the command fails.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import math
+import os
+import signal
+import subprocess
+import threading
+import time
+from functools import partial
+from typing import TYPE_CHECKING
+
+from anchor.client.clock import clock
+from anchor.client.connections import NotResolved
+from anchor.client.core.fork_safety import detect_fork, reset_after_fork
+from anchor.client.core.token_file import ConnectionToken, check_token
+from anchor.client.errors import BadCredentials, ClientError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+LIMIT_SECONDS = 30.0
+LOGIN_LIMIT_SECONDS = 300.0
+"""When the command is killed: without a terminal, and with one, where a person may log in."""
+
+PAUSE_SECONDS = 1.0
+"""The pause after a failed run. A replacement that is rejected this soon is not replaced again."""
+
+_POLL_SECONDS = 0.01
+_MAX_OUTPUT_BYTES = 1 << 16
+_TERMINAL = "/dev/tty"
+
+
+class TokenCommand:
+    """Runs the command when a token is needed, and remembers the last token; thread-safe."""
+
+    def __init__(self, command: str) -> None:
+        self._command = command
+        self._token = ""
+        self._failure = ""  # of the last run
+        self._needs_token = True
+        self._tokens_printed = 0
+        self._finished_at = -math.inf
+        self.forked()
+        reset_after_fork(self)
+
+    def forked(self) -> None:
+        """Forget a running command, whose thread belongs to the parent process."""
+        self._lock = threading.Lock()
+        self._is_running = False
+
+    def log_in(self) -> None:
+        """If there is a terminal, block for the first run, so that a prompt is under no timeout."""
+        if _has_terminal():
+            self._start_if_needed()
+            while self._is_running:
+                time.sleep(_POLL_SECONDS)
+
+    async def refresh(self, seconds: float, sleep: Callable[[float], Awaitable[None]]) -> None:
+        """Wait for a new token if one is needed. Raises NotResolved after ``seconds``."""
+        deadline = clock() + seconds
+        self._start_if_needed()
+        while self._is_running:
+            if clock() >= deadline:
+                raise NotResolved("the token command did not finish in time")
+            await sleep(_POLL_SECONDS)
+
+    def current(self) -> ConnectionToken:
+        """Return the token for a new connection. Raises BadCredentials if there never was one."""
+        stamp = self.stamp()
+        if not self._token:
+            raise BadCredentials(self._failure)
+        return ConnectionToken(self._token, self, stamp)
+
+    def stamp(self) -> tuple[int, ...]:
+        """Return a value that changes when the token is rejected or replaced."""
+        return self._tokens_printed, self._needs_token
+
+    def reason_to_retry(self, token: str, rejection: ClientError) -> ClientError | None:
+        """Return None if the rejection of a token is final, or else the error for a timeout."""
+        with self._lock:
+            if token != self._token:
+                return rejection
+            if self._failure:
+                return BadCredentials(f"{self._failure}; its last token was rejected")
+            if self._tokens_printed > 1 and clock() < self._finished_at + PAUSE_SECONDS:
+                return None
+            self._needs_token = True
+            return rejection
+
+    def _start_if_needed(self) -> None:
+        detect_fork()
+        with self._lock:
+            is_paused = self._failure and clock() < self._finished_at + PAUSE_SECONDS
+            if self._needs_token and not (self._is_running or is_paused):
+                threading.Thread(target=self._run, name="anchor-token", daemon=True).start()
+                self._is_running = True
+
+    def _run(self) -> None:
+        token = failure = ""
+        try:
+            token = run_command(self._command)
+        except BadCredentials as error:
+            failure = str(error)
+        except (OSError, ValueError) as error:
+            failure = f"the token command cannot be started: {error}"
+        with self._lock:
+            if token:
+                self._token, self._needs_token = token, False
+                self._tokens_printed += 1
+            self._failure, self._finished_at, self._is_running = failure, clock(), False
+
+
+_commands: dict[str, TokenCommand] = {}
+
+
+def shared_command(command: str) -> TokenCommand:
+    """Return the process's only ``TokenCommand`` for this text."""
+    return _commands.get(command) or _commands.setdefault(command, TokenCommand(command))
+
+
+def run_command(command: str) -> str:
+    """Return the token that the command prints. No BadCredentials contains its output."""
+    has_terminal = _has_terminal()
+    limit = LOGIN_LIMIT_SECONDS if has_terminal else LIMIT_SECONDS
+    with (
+        open(_TERMINAL if has_terminal else os.devnull, "r+b", buffering=0) as stdin,  # noqa: PTH123 - a device
+        subprocess.Popen(  # noqa: S602 - the user's own command
+            command,
+            shell=True,
+            stdin=stdin,  # This process's own input may be a value that it has yet to read.
+            stdout=subprocess.PIPE,
+            env={**os.environ, "ANCHOR_TOKEN_COMMAND": ""},  # The command may be anchor itself.
+            start_new_session=not has_terminal,
+        ) as process,
+    ):
+        kill = partial(_kill, process, is_group=not has_terminal)
+        atexit.register(kill)
+        try:
+            output = _output_of(process, limit)
+        except subprocess.TimeoutExpired:
+            kill()
+            raise BadCredentials(f"the token command was killed after {limit:g} s") from None
+        finally:
+            atexit.unregister(kill)
+    if process.returncode:
+        raise BadCredentials(f"the token command failed with exit code {process.returncode}")
+    token = output.decode("ascii", "replace").strip()
+    check_token(token, "the token command's output")
+    return token
+
+
+def _output_of(process: subprocess.Popen[bytes], seconds: float) -> bytes:
+    """Wait for the exit, and not for the end of the pipe, which a started browser may keep open."""
+    if os.name != "posix" or process.stdout is None:  # A token may not fit a pipe of Windows.
+        return process.communicate(timeout=seconds)[0]
+    process.wait(seconds)
+    os.set_blocking(process.stdout.fileno(), False)
+    return process.stdout.read(_MAX_OUTPUT_BYTES) or b""
+
+
+def _kill(process: subprocess.Popen[bytes], *, is_group: bool) -> None:
+    if process.poll() is not None:  # also in a forked child, which does not own the process
+        return
+    if is_group and hasattr(os, "killpg"):
+        with contextlib.suppress(OSError):
+            os.killpg(process.pid, signal.SIGKILL)
+    else:
+        process.kill()
+
+
+def _has_terminal() -> bool:
+    try:
+        os.close(os.open(_TERMINAL, os.O_RDWR))
+    except OSError:
+        return False
+    return True
