@@ -42,7 +42,7 @@ def examine(
     """Return the findings as a JSON object. Blocks the greenlet, for 8.5 s at worst.
 
     The result names only keys for which ``may_read`` is true. ``searches`` has what was found in
-    the caller's keys, by the name of the check.
+    the caller's keys and in the issuers, by the name of the check.
     """
     began, seen = monotonic(), set[str]()
     while True:

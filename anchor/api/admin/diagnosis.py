@@ -51,7 +51,7 @@ def get_findings(
         store.admin.inspection,
         store.state.member_id,
         lambda key: caller_permissions(store).may_read(single_key_range(key)),
-        searches.results(),
+        {**searches.results(), "issuers": store.issuer_keys.review()},
         with_reports=reports == b"true",
     )
     send(json_response(document), resp)

@@ -23,6 +23,7 @@ from gevent.threadpool import ThreadPool
 from anchor.api.auth.audit import Actor
 from anchor.event_loop import aligned_timers, internal_errors
 from anchor.event_loop.yielding import import_in_thread
+from anchor.node.inspection import UNSUPPORTED
 from anchor.replica.errors import NodeError
 from anchor.security.issuers import key_ids
 from anchor.security.users import FETCHED_KEYS, ISSUER, encode_keys
@@ -117,12 +118,30 @@ class IssuerKeys:
         """Return each member's failing fetches. One that is too old for issuers has no report."""
         return self._store.admin.inspection.collect(_TOPIC)
 
+    def review(self) -> dict[str, object] | None:
+        """Return the input of ``doctor``'s check, or None if there is no issuer."""
+        if not self._access.accounts.issuers:
+            return None
+        reports, accounts = self.member_reports(), self._access.accounts
+        return {
+            "without_keys": [
+                name for name, each in accounts.issuers.items() if not accounts.keys_of(each)
+            ],
+            "failures": [
+                {"member": report.member_id, **failure}
+                for report in reports
+                if report.document
+                for failure in report.document["failures"]
+            ],
+            "old_members": [each.member_id for each in reports if each.error == UNSUPPORTED],
+        }
+
     def _report(self, _parameters: object) -> dict[str, object]:
-        failures = {
-            name: {"reason": each.failure, "seconds": self.clock() - each.failing_since}
+        failures = [
+            {"issuer": name, "reason": each.failure, "seconds": self.clock() - each.failing_since}
             for name, each in self._fetches.items()
             if each.failure
-        }
+        ]
         return {"failures": failures}
 
     def _track(self, accounts: Accounts) -> None:

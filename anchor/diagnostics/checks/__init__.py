@@ -1,4 +1,4 @@
-"""The checks. Each returns one finding per problem, or one that passes."""
+"""The checks. Each returns one finding per problem, or one that passes if it applies."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from anchor.diagnostics.checks import (
     disks,
     history,
     internal_errors,
+    issuers,
     rollouts,
     security,
     services,
@@ -47,6 +48,7 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "tls": security.check_tls,
     "certificates": security.check_certificates,
     "tokens": security.check_tokens,
+    "issuers": issuers.check_issuers,
     "backups": backups.check_backups,
     "archive": backups.check_archive,
     "restore": backups.check_restore,

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.system
 
 JSON, NDJSON = "application/json", "application/x-ndjson"
 FLAGS = ("--slow-threshold=1ms",)
+SECURE_TAGS = {"users", "issuers"}
 BINARY = {"key_encoding": "base64", "encoding": "base64"}
 
 
@@ -116,9 +117,9 @@ def test_generated_requests_get_the_described_responses(node):
         document = variant(node.document, number, open_session(node))
         if is_long:
             phases = dict.fromkeys(("examples", "coverage", "fuzzing", "stateful"), True)
-            phases["coverage"] = lambda tag: is_secure or tag != "users"
+            phases["coverage"] = lambda tag: is_secure or tag not in SECURE_TAGS
         else:  # The nodes share the work. Only the secure one has the routes for users.
-            phases = {"examples": True, "coverage": lambda tag: (tag == "users") == is_secure}
+            phases = {"examples": True, "coverage": lambda tag: (tag in SECURE_TAGS) == is_secure}
         run_schemathesis(node, document, phases, scaled(5), findings)
     print(f"responses by status: {dict(findings.statuses)}")
     assert not findings.failures, str(findings)

@@ -158,8 +158,9 @@ def test_a_bundle_is_written_even_if_no_node_responds(tmp_path):
         ("the post-backup command failed: sh: x\ny", "the post-backup command failed: ***"),
         ("anchor_network_peer_round_trip_time_seconds_bucket_count", None),
         ("s3://bucket/a@b https://host:8001/kv", None),
+        ("key/eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhIn0.c2ln-_A/rest", "key/***/rest"),
     ],
-    ids=range(8),
+    ids=range(9),
 )
 def test_secrets_are_removed_from_any_text(text, expected):
     assert redact({text: [text, 1]}) == {expected or text: [expected or text, 1]}

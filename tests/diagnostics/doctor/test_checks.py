@@ -49,6 +49,8 @@ TOKEN = {
     "origin": None,
 }
 TOKENS = {"count": 30, "first": [TOKEN]}
+ISSUERS = {"without_keys": [], "failures": [], "old_members": []}
+FAILED_FETCH = {"member": "node2", "issuer": "corp", "reason": "why", "seconds": 900}
 FAILED_ROLLOUT = {"name": "rollouts/it's", "host": "web1:/a", "state": "broken"}
 FAR_LEADER = {
     "*.far_seconds": 0.02,
@@ -109,6 +111,9 @@ PROBLEMS = [
     ("quota", "FAIL", {"node2.alarms": ["NOSPACE"]}),
     ("certificates", "WARN", {"node2.certificate.days_left": 30, "node2.certificate.is_ca": True}),
     ("certificates", "FAIL", {"node2.certificate.days_left": -1}),
+    ("issuers", "FAIL", {"node1.issuers": ISSUERS | {"without_keys": ["corp"]}}),
+    ("issuers", "WARN", {"node1.issuers": ISSUERS | {"failures": [FAILED_FETCH]}}),
+    ("issuers", "WARN", {"node1.issuers": ISSUERS | {"old_members": ["node2"]}}),
     ("tokens", "WARN", {"node2.tokens": {"untrusted": TOKENS, "expiring": TOKENS}}),
     ("backups", "WARN", {"*.backup": None}),
     ("backups", "WARN", {"node2.backup.choice_problem": "why"}),

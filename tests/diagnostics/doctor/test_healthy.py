@@ -23,6 +23,7 @@ from tests.support.scale import scaled
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
+USUAL_CHECKS = [name for name in CHECKS if name != "issuers"]  # which needs an issuer
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +46,7 @@ def test_json_has_every_check_and_a_command_for_each_problem(cluster):
     done = doctor(cluster.nodes, "--json")
     document = json.loads(done.stdout)
     assert (done.returncode, document["result"], document["missing"]) == (0, "warn", [])
-    assert [finding["check"] for finding in document["findings"]] == list(CHECKS)
+    assert [finding["check"] for finding in document["findings"]] == USUAL_CHECKS
     assert all(plans_of(finding["command"]) for finding in problems_in(document))
     assert document.keys() == examine(cluster.nodes[0]).keys()
 
@@ -58,7 +59,7 @@ def test_text_has_a_line_per_check_and_the_commands(cluster):
     results = [line[:4] for line in lines if line[:4].isupper()]
     assert results[-2:] == ["WARN", "WARN"]
     assert any(line.endswith('--backup-to "${BACKUP_TO:?}"') for line in lines)
-    assert lines[-1] == f"0 failures, 2 warnings, {len(CHECKS) - 2} passed"
+    assert lines[-1] == f"0 failures, 2 warnings, {len(USUAL_CHECKS) - 2} passed"
 
 
 @pytest.mark.parametrize("query", ["reports=1", "check=lag"])

@@ -158,6 +158,7 @@ _SECRETS = re.compile(
     r"|AGE-SECRET-KEY-\w+"
     r"|(?<=://)[^\s/@]*:[^\s/]*(?=@)"  # the credentials in a URL
     r"|\b(?:AKIA|ASIA)[A-Z0-9]{16}\b"  # the ID of an AWS access key
+    r"|\beyJ[\w=-]++\.[\w=-]++\.[\w=-]*+"  # a JWT
     # Metric names have the same prefix as tokens, but no capital letter.
     rf"|{TOKEN_PREFIX}(?=[\w-]{{0,42}}[A-Z])[\w-]{{43,}}",
     re.DOTALL | re.ASCII,
