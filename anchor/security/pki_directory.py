@@ -182,7 +182,8 @@ def _load_ca(directory: Path) -> CertificateAuthority:
     if ca.expires_at <= datetime.now(UTC):
         raise PkiError(
             f"the CA certificate {paths[0]} expired on {ca.expires_at:%Y-%m-%d}, so nodes "
-            "would reject what it signs; rotate the CA with secure new (anchor.pyz help security)"
+            "would reject what it signs; rotate the CA with secure new "
+            "(anchor.pyz help reference-security)"
         )
     return ca
 
@@ -201,7 +202,7 @@ def ca_expiry_warning(directory: Path) -> str:
         return ""
     return (
         f"The CA expires on {expires_at:%Y-%m-%d}, and these certificates stop working then.\n"
-        "Replace the CA before that date: see anchor.pyz help security."
+        "Replace the CA before that date: see anchor.pyz help reference-security."
     )
 
 

@@ -53,7 +53,7 @@ def flags():
         "is also an environment variable, such as `ANCHOR_ENDPOINTS`, and `ANCHOR_TOKEN` can hold "
         "the token itself. Only subcommands that read keys take `--consistency`, and `dashboard` "
         "takes no `--timeout`. You can also keep a cluster's settings in "
-        "[a file](security.md#switching-between-clusters)."
+        "[a file](reference-security.md#a-clients-file)."
     )
     yield section("## Connecting", map(flag_item, (*SUBCOMMAND_OPTIONS, CONFIG_OPTION)), note)
 

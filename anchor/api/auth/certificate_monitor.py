@@ -58,7 +58,8 @@ class CertificateMonitor:
             expires = "has expired" if days <= 0 else f"expires in {left}"
             warning = (
                 f"the CA certificate ({expiring.subject}) in {expiring.file} {expires}, and this "
-                "node's certificate depends on it; replace the CA (anchor.pyz help security)"
+                "node's certificate depends on it; replace the CA "
+                "(anchor.pyz help reference-security)"
             )
             self._events.emit("node", warning, logging.WARNING)
             return

@@ -45,7 +45,7 @@ _HINTS = {
         "omit it; a node connects to its peers with --peer-cert-file and --peer-key-file"
     ),
     "*-crl-file client-cert-allowed-hostname host-whitelist cipher-suites tls-m??-version": (
-        "anchor cannot apply this restriction; see 'help security'"
+        "anchor cannot apply this restriction; see 'help reference-security'"
     ),
     "enable-v2* v2-deprecation proxy proxy-*": "anchor has neither etcd's v2 API nor its proxy",
     "pre-vote enable-grpc-gateway": "omit it; this is always enabled",

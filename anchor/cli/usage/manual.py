@@ -21,7 +21,7 @@ MOVED_PAGES = {  # `help` still accepts these names, and shows a page from this 
     "architecture": ("guarantees", ""),
     "archive": ("backups", "Scheduling backups"),
     "backup": ("backups", ""),
-    "certificates": ("security", "Using your own CA"),
+    "certificates": ("reference-security", "Using your own CA"),
     "client": ("python", ""),
     "config": ("python", "Keeping configuration current"),
     "connecting": ("reference-cli", "Connecting"),

@@ -70,7 +70,9 @@ def check_certificates(cluster: Cluster) -> list[Finding]:
             f"{certificate['file']} {f'expires in {time}' if days > 0 else f'expired {time} ago'}"
         )
         if certificate["is_ca"]:
-            advice = "Rotate the CA as 'help security' describes. To create the new one, run"
+            advice = (
+                "Rotate the CA as 'help reference-security' describes. To create the new one, run"
+            )
             command = _new_certificates(cluster, f"{_CERTIFICATES}-new")
         else:
             renewal = deployment_of(cluster, member_id).renewal_advice(certificate["file"])

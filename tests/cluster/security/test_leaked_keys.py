@@ -52,7 +52,7 @@ def wait_for_log(nodes, text):
 
 
 def test_a_rotation_of_the_ca_excludes_a_stolen_host_and_nobody_else(tmp_path):
-    *steps, review = shell_blocks("security", "Rotating the CA")
+    *steps, review = shell_blocks("reference-security", "Rotating the CA")
     hosts = create_pki(tmp_path / "hosts", "node1", "node2", "node3", users=("reports",))
     with running_secure_cluster(hosts, 3) as cluster:
         admin, (*kept, stolen) = Administrator(tmp_path, cluster), cluster.nodes

@@ -118,7 +118,7 @@ def _admin_token_message(directory: Path) -> str:
     else:
         lines += [
             f"To activate it, run a node with --secure {_display_path(directory)} in addition to",
-            "--tls-cert or the other TLS flags (anchor.pyz help security).",
+            "--tls-cert or the other TLS flags (anchor.pyz help reference-security).",
             f"Nodes need only {ADMIN_HASH_FILE}.",
         ]
     return "\n".join(lines)
