@@ -126,6 +126,13 @@ def encode_issuer(issuer: Issuer) -> bytes:
     return _encode({name: getattr(issuer, name) for name in _ISSUER_FIELDS})
 
 
+def issuer_removal(issuer: Issuer) -> dict[bytes, bytes]:
+    """Return the changes that remove an issuer. Its users stay, so it can be added again."""
+    name = issuer.name.encode()
+    former = _encode({"url": issuer.url})
+    return {ISSUER + name: b"", FETCHED_KEYS + name: b"", FORMER_ISSUER + name: former}
+
+
 def encode_keys(keys: list[Key]) -> bytes:
     """Encode the record of an issuer's fetched keys."""
     return _encode({"keys": keys})
@@ -215,6 +222,11 @@ class Accounts:
     def keys_of(self, issuer: Issuer) -> list[Key]:
         """Return the keys that verify an issuer's tokens."""
         return issuer.pinned_keys or self.fetched_keys.get(issuer.name, [])
+
+    def knows_issuer(self, issuer: Issuer) -> bool:
+        """Return whether an issuer with this name exists, or was removed and had this URL."""
+        name = FORMER_ISSUER + issuer.name.encode()
+        return issuer.name in self.issuers or self.records.get(name) == issuer_removal(issuer)[name]
 
     def still_trusts(self, claims: Claims) -> bool:
         """Return whether a token would be verified with the same result as before."""

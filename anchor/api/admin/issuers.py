@@ -22,7 +22,14 @@ from anchor.security.issuers import (
     issuer_name_of,
     key_ids,
 )
-from anchor.security.users import FETCHED_KEYS, FORMER_ISSUER, ISSUER, encode_issuer, encode_keys
+from anchor.security.users import (
+    FETCHED_KEYS,
+    FORMER_ISSUER,
+    ISSUER,
+    encode_issuer,
+    encode_keys,
+    issuer_removal,
+)
 
 if TYPE_CHECKING:
     import falcon
@@ -82,11 +89,7 @@ def delete_issuer(
     def change(accounts: Accounts) -> dict[bytes, bytes]:
         if name not in accounts.issuers:
             raise not_found(f"there is no issuer {name[:64]}")
-        return {
-            ISSUER + name.encode(): b"",
-            FETCHED_KEYS + name.encode(): b"",
-            FORMER_ISSUER + name.encode(): _former_record(accounts.issuers[name]),
-        }
+        return issuer_removal(accounts.issuers[name])
 
     user_admin.change(change)
     send(ok(), resp)
@@ -147,8 +150,7 @@ def _check_cluster(store: ApiStore, issuer: Issuer) -> None:
 
 def _check_name_is_free(issuer: Issuer, accounts: Accounts) -> None:
     """Raise a Problem if the issuer's tokens would get the permissions of unrelated users."""
-    former = accounts.records.get(FORMER_ISSUER + issuer.name.encode())
-    if issuer.name in accounts.issuers or former == _former_record(issuer):
+    if accounts.knows_issuer(issuer):
         return
     if users := sorted(each for each in accounts.users if issuer_name_of(each) == issuer.name):
         raise Problem(
@@ -157,10 +159,6 @@ def _check_name_is_free(issuer: Issuer, accounts: Accounts) -> None:
             f"the issuer's tokens would get the permissions of existing users, such as {users[0]}; "
             "choose another name, or remove these users first",
         )
-
-
-def _former_record(issuer: Issuer) -> bytes:
-    return json.dumps({"url": issuer.url}).encode()
 
 
 def _describe(issuer: Issuer, keys: list[Key]) -> dict[str, object]:

@@ -15,9 +15,10 @@ which was dropped without an ``OLD_USERS`` record, by release 0.9.0 or by restor
 
 A relative that may have run at the same time, such as a rehearsal, grants nothing. A token or
 certificate that any of them has revoked stays revoked, even among the old records.
+The old records also lack an issuer that was removed later, or that has lost a pinned key.
 
 All other records are opaque here. Those that describe the running cluster (alarms, permissive
-members and login keys) are omitted, as in a backup.
+members, login keys and the fetched keys of issuers) are omitted, as in a backup.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ from anchor.fsm.encoding.records import (
     encode_access_version,
 )
 from anchor.raft import EntryKind
-from anchor.security.users import ENTERED, IDENTITY, REMOVED, TOKEN, Accounts
+from anchor.security.users import ENTERED, IDENTITY, REMOVED, TOKEN, Accounts, issuer_removal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -71,7 +72,7 @@ class AccessChoice:
     """The access records of the restored point, and the two sets that a restore can use."""
 
     at_point: Records
-    old: Records  # without the tokens and certificates that were revoked later
+    old: Records  # without the tokens, certificates and issuers that were revoked later
     latest: Records
     latest_cluster: str
 
@@ -121,6 +122,7 @@ def read_access(archive: Archive, catalog: Catalog, state: ScratchState) -> Acce
                 "begin with its last users and tokens; check 'token list' and 'user list'"
             )
         latest = merged
+    old = _saved(old | _issuer_revocations(at_point, latest))
     return AccessChoice(at_point, old, latest, source.cluster)
 
 
@@ -160,6 +162,18 @@ def _revocations(first: Records, last: Records) -> Records:
         token = TOKEN + name.removeprefix(ENTERED)
         if name.startswith(ENTERED) and token not in last:
             changes |= {token: b"", name: record}  # or a node would register the token again
+    return changes
+
+
+def _issuer_revocations(at_point: Records, latest: Records) -> Records:
+    """Return the changes that remove each issuer whose old keys may no longer be trusted.
+
+    Its latest keys cannot take their place, because they may be an intruder's.
+    """
+    later, changes = Accounts.load(0, latest).issuers, {}
+    for name, issuer in Accounts.load(0, at_point).issuers.items():
+        if name not in later or any(k not in later[name].pinned_keys for k in issuer.pinned_keys):
+            changes |= issuer_removal(issuer)
     return changes
 
 

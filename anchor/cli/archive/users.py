@@ -11,17 +11,21 @@ from anchor.backup.replay.access import OLD_USERS
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import ask, may_ask
 from anchor.conventions.text import printable
+from anchor.security.issuers import key_ids
 from anchor.security.permissions import ALL_KEYS, is_single_key, prefix_range
 from anchor.security.users import (
     AUTH_ENABLED,
     ENTERED,
+    FORMER_ISSUER,
     IDENTITY,
     IMPLIED_ROOT,
+    ISSUER,
     REMOVED,
     ROLE,
     TOKEN,
     USER,
     Accounts,
+    hash_token,
     token_id,
 )
 from anchor.storage import StorageError
@@ -31,9 +35,13 @@ if TYPE_CHECKING:
 
     from anchor.backup.replay.access import AccessChoice, Records
     from anchor.fsm import KeyRange
+    from anchor.security.issuers import Issuer
     from anchor.security.permissions import Permissions
 
-_KNOWN_RECORDS = (USER, IDENTITY, REMOVED, ROLE, TOKEN, ENTERED, AUTH_ENABLED, IMPLIED_ROOT)
+_KNOWN_RECORDS = (
+    USER, IDENTITY, REMOVED, ROLE, TOKEN, ENTERED, AUTH_ENABLED, IMPLIED_ROOT,
+    ISSUER, FORMER_ISSUER,
+)  # fmt: skip
 
 
 def choose_records(access: AccessChoice, users: str | None) -> Records:
@@ -42,6 +50,12 @@ def choose_records(access: AccessChoice, users: str | None) -> Records:
     if users == "old":
         if changes := describe_changes(access.old, access.latest):
             print_note("\n  ".join([f"The restore undoes {heading}", *changes]))
+        at_point, old = (Accounts.load(0, each).issuers for each in (access.at_point, access.old))
+        for name in sorted(at_point.keys() - old.keys()):
+            print_error(
+                f"warning: the restore leaves out the issuer {name}, because it was removed or "
+                "lost a key later; its users stay, and 'issuer add' trusts it again"
+            )
         return access.old
     if changes := describe_changes(access.at_point, access.latest):
         print_note("\n  ".join([f"The restore keeps {heading}", *changes]))
@@ -53,7 +67,7 @@ def choose_records(access: AccessChoice, users: str | None) -> Records:
 
 
 def describe_changes(old: Records, new: Records) -> list[str]:
-    """Return a line for each user, role, token and other record that differs."""
+    """Return a line for each user, role, token, issuer and other record that differs."""
     before, after = Accounts.load(0, old), Accounts.load(0, new)
     lines = []
     if before.is_auth_enabled != after.is_auth_enabled:
@@ -66,6 +80,12 @@ def describe_changes(old: Records, new: Records) -> list[str]:
         grants = (_grants(e.roles[name]) if name in e.roles else None for e in (before, after))
         if changes := "; ".join(_grant_changes(*grants)):
             lines.append(f"role {name}: {changes}")
+    for name in sorted({*before.issuers, *after.issuers}):
+        settings = (
+            _settings(e.issuers[name]) if name in e.issuers else None for e in (before, after)
+        )
+        if changes := "; ".join(_grant_changes(*settings)):
+            lines.append(f"issuer {name}: {changes}")
     lines += sorted(
         f"token of {token.user}: {token_id(key)} {'added' if key in after.tokens else 'revoked'}"
         for key, token in before.tokens.items() ^ after.tokens.items()
@@ -88,7 +108,7 @@ def _user_changes(before: Accounts, after: Accounts, name: str) -> Iterator[str]
 
 
 def _grant_changes(old: set[str] | None, new: set[str] | None) -> Iterator[str]:
-    """None stands for a user or role that does not exist."""
+    """None stands for a user, role or issuer that does not exist."""
     if new is None:
         yield "removed"
         return
@@ -107,6 +127,22 @@ def _grants(grants: Permissions, roles: tuple[str, ...] = ()) -> set[str]:
         *(f"read {_range_text(each)}" for each in grants.reads),
         *(f"write {_range_text(each)}" for each in grants.writes),
         *(f"role {each}" for each in roles),
+    }
+
+
+def _settings(issuer: Issuer) -> set[str]:
+    """Keys and CAs come with a digest, because an intruder can choose a key's ID."""
+
+    def digest(value: object) -> str:
+        return token_id(hash_token(repr(value).encode()))
+
+    keys = zip(key_ids(issuer.pinned_keys), issuer.pinned_keys, strict=True)
+    return {
+        f"URL {issuer.url}",
+        f"name claim {issuer.name_claim}",
+        *(f"audience {each}" for each in issuer.audiences),
+        *(f"key {key_id} ({digest(key)})" for key_id, key in keys),
+        *([f"CA {digest(issuer.ca)}"] if issuer.ca else []),
     }
 
 

@@ -6,9 +6,10 @@ from anchor.backup.replay import LATEST, Archive, Target, state_at
 from anchor.backup.replay.access import OLD_USERS, old_users_record, read_access
 from anchor.backup.timelines import Marker, list_extents, marker_name
 from anchor.fsm import SetAccess, Write
-from anchor.security.users import Accounts, removal_records
+from anchor.security.users import Accounts, encode_keys, removal_records
 from tests.backup.locations.keys import new_identity
 from tests.backup.replay.archives import Archived, alter
+from tests.security.issuers import FakeIssuer
 
 ANY = b"{}"
 
@@ -64,6 +65,25 @@ def test_later_changes_are_kept(old, read, target, shown_by, generations):
     assert (access.latest, read.warnings) == (last.machine.access(), [])
     # A node must not register token 03 again, if it is the one in its directory.
     assert access.old == {b"user/ann": b"admin", b"token/02": ANY, b"entered/03": ANY}
+
+
+def test_no_restore_brings_back_a_removed_issuer_or_a_rotated_key(old, read):
+    names = "kept", "rotated", "removed"
+    records = {f"issuer_{name}": FakeIssuer(name).record()[1] for name in names}
+    old.set_access(**records, **{"~keys_fetched": encode_keys(FakeIssuer().key_set["keys"])})
+    point = old.now()
+    old.put(2)
+    # An intruder's key can have the ID of the real one.
+    old.set_access(issuer_rotated=FakeIssuer(algorithm="EdDSA").record()[1], issuer_removed=b"")
+    old.segment()
+    access = read(point)
+    before, restored, latest = (
+        Accounts.load(0, each) for each in (access.at_point, access.old, access.latest)
+    )
+    assert (restored.issuers.keys(), latest.issuers.keys()) == ({"kept"}, {"kept", "rotated"})
+    assert [key["kty"] for key in latest.keys_of(latest.issuers["rotated"])] == ["OKP"]
+    assert restored.fetched_keys == latest.fetched_keys == {}
+    assert all(map(restored.knows_issuer, before.issuers.values()))  # `issuer add` works again.
 
 
 @pytest.mark.usefixtures("target")

@@ -1,10 +1,12 @@
 """What a restore reports and asks about later changes of access."""
 
 import io
+import re
 from contextlib import closing
 
 import pytest
 
+from anchor.backup.replay.access import AccessChoice
 from anchor.cli.archive import users
 from anchor.cli.commands.backups import snapshot
 from anchor.cli.parse import parse_command_line
@@ -13,6 +15,7 @@ from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range, sin
 from anchor.security.users import NO_PASSWORD, Token, User, encode_role
 from anchor.storage.directory import DataDirectory
 from tests.backup.replay.archives import Archived
+from tests.security.issuers import FakeIssuer
 
 ADMIN = User(Permissions(administers=True)).encode()
 
@@ -49,6 +52,14 @@ def test_each_kind_of_change_is_described():
         "token of same: 02 added",
         "record future/kind: changed",
     ]
+
+
+def test_a_replaced_key_of_an_issuer_is_shown_although_it_has_the_same_id(capsys):
+    old, new = (dict([FakeIssuer(algorithm=each).record()]) for each in ("ES256", "EdDSA"))
+    (line,) = users.describe_changes(old, new)
+    assert re.fullmatch(r"issuer corp: gains key k1 \(\w+\); loses key k1 \(\w+\)", line)
+    assert users.choose_records(AccessChoice(old, {}, new, "c"), "old") == {}
+    assert "leaves out the issuer corp" in capsys.readouterr().err
 
 
 @pytest.fixture
