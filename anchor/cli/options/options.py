@@ -289,7 +289,7 @@ CLIENT_OPTIONS: tuple[Option, ...] = (
            "file with the authentication token (default: the administrator token from the last "
            "'secure new')"),
     Option("token-command", "COMMAND", value_types.shell_command, _CLIENT,
-           "shell command that prints the token; it runs again when the token is rejected"),
+           "shell command that prints the token; it runs again when the token has expired"),
     Option("cert", "FILE", value_types.directory, _CLIENT, "client certificate for mutual TLS"),
     Option("key", "FILE", value_types.directory, _CLIENT, "private key for --cert"),
 )  # fmt: skip

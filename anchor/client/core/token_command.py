@@ -4,13 +4,17 @@ The command runs when the first connection is opened, and again once its token h
 in a thread, so it blocks no event loop, and it outlives the call that started it. All clients of a
 process share its runs, so that a person logs in only once.
 
-As with a token file, the last token stays in use while the command fails.
+A JWT is replaced just before it expires, because a node logs each rejection as a warning. If the
+clocks differ, the rejection still replaces it. As with a token file, the last token stays in use
+while the command fails.
 """
 
 from __future__ import annotations
 
 import atexit
+import base64
 import contextlib
+import json
 import math
 import os
 import signal
@@ -36,6 +40,7 @@ LOGIN_LIMIT_SECONDS = 300.0
 PAUSE_SECONDS = 1.0
 """The pause after a failed run. A replacement that is rejected this soon is not replaced again."""
 
+_EXPIRY_MARGIN_SECONDS = 1.0
 _POLL_SECONDS = 0.01
 _MAX_OUTPUT_BYTES = 1 << 16
 _TERMINAL = "/dev/tty"
@@ -48,8 +53,9 @@ class TokenCommand:
         self._command = command
         self._token = ""
         self._failure = ""  # of the last run
-        self._needs_token = True
-        self._tokens_printed = 0
+        self._renew_at = -math.inf  # in Unix time
+        self._is_rejected = False
+        self._follows_rejection = False  # whether the token has replaced a rejected one
         self._finished_at = -math.inf
         self.forked()
         reset_after_fork(self)
@@ -58,6 +64,10 @@ class TokenCommand:
         """Forget a running command, whose thread belongs to the parent process."""
         self._lock = threading.Lock()
         self._is_running = False
+
+    @property
+    def _needs_token(self) -> bool:
+        return self._is_rejected or time.time() >= self._renew_at
 
     def log_in(self) -> None:
         """If there is a terminal, block for the first run, so that a prompt is under no timeout."""
@@ -83,8 +93,8 @@ class TokenCommand:
         return ConnectionToken(self._token, self, stamp)
 
     def stamp(self) -> tuple[int, ...]:
-        """Return a value that changes when the token is rejected or replaced."""
-        return self._tokens_printed, self._needs_token
+        """Return a value that changes when the token is rejected, expires or is replaced."""
+        return hash(self._token), self._needs_token
 
     def reason_to_retry(self, token: str, rejection: ClientError) -> ClientError | None:
         """Return None if the rejection of a token is final, or else the error for a timeout."""
@@ -93,9 +103,9 @@ class TokenCommand:
                 return rejection
             if self._failure:
                 return BadCredentials(f"{self._failure}; its last token was rejected")
-            if self._tokens_printed > 1 and clock() < self._finished_at + PAUSE_SECONDS:
+            if self._follows_rejection and clock() < self._finished_at + PAUSE_SECONDS:
                 return None
-            self._needs_token = True
+            self._is_rejected = True
             return rejection
 
     def _start_if_needed(self) -> None:
@@ -116,8 +126,8 @@ class TokenCommand:
             failure = f"the token command cannot be started: {error}"
         with self._lock:
             if token:
-                self._token, self._needs_token = token, False
-                self._tokens_printed += 1
+                self._token, self._renew_at = token, _renewal_time(token)
+                self._follows_rejection, self._is_rejected = self._is_rejected, False
             self._failure, self._finished_at, self._is_running = failure, clock(), False
 
 
@@ -156,8 +166,20 @@ def run_command(command: str) -> str:
     if process.returncode:
         raise BadCredentials(f"the token command failed with exit code {process.returncode}")
     token = output.decode("ascii", "replace").strip()
+    if not token:
+        raise BadCredentials("the token command printed nothing")
     check_token(token, "the token command's output")
     return token
+
+
+def _renewal_time(token: str) -> float:
+    """Return the Unix time to replace a JWT, or infinity if only a rejection can show that."""
+    try:
+        claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+        renew_at = float(claims["exp"]) - _EXPIRY_MARGIN_SECONDS
+    except (LookupError, OverflowError, RecursionError, TypeError, ValueError):
+        return math.inf
+    return renew_at if renew_at > time.time() else math.inf
 
 
 def _output_of(process: subprocess.Popen[bytes], seconds: float) -> bytes:

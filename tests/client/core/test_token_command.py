@@ -13,6 +13,7 @@ from anchor.client.core import token_command
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.token_command import PAUSE_SECONDS, TokenCommand, run_command
 from anchor.security import names
+from tests.security.issuers import FakeIssuer
 
 pytestmark = pytest.mark.system
 
@@ -60,6 +61,19 @@ def test_prompt_rejection_of_a_replacement_is_final(now):
     assert connect(command).text == "token3"
 
 
+def test_jwt_is_replaced_before_it_expires(monkeypatch, tmp_path):
+    cached = FakeIssuer().token(exp=1000)
+    command = TokenCommand(f"echo >> runs; echo {cached}")
+    monkeypatch.setattr(token_command.time, "time", lambda: 900)
+    token = connect(command)
+    assert not token.is_outdated
+    monkeypatch.setattr(token_command.time, "time", lambda: 999.5)
+    assert token.is_outdated
+    connect(command)
+    assert connect(command).reason_to_retry(REJECTION) is REJECTION
+    assert (tmp_path / "runs").read_text() == "\n" * 2
+
+
 def test_failed_renewal_is_repeated_after_a_pause(now, tmp_path):
     command = TokenCommand(COUNTING)
     connect(command).reason_to_retry(REJECTION)
@@ -76,7 +90,7 @@ def test_failed_renewal_is_repeated_after_a_pause(now, tmp_path):
     [
         ("echo hunter2; exit 3", "the token command failed with exit code 3"),
         ("echo Token: hunter2", "the token command's output: is not a valid token"),
-        ("true", "the token command's output: is not a valid token"),
+        ("true", "the token command printed nothing"),
         ("echo \0", "the token command cannot be started: embedded null byte"),
     ],
 )

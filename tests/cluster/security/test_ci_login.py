@@ -1,0 +1,246 @@
+"""The manual's page on CI jobs, with an imitation of GitHub's token endpoint on loopback."""
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import threading
+import time
+from contextlib import ExitStack, contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+import yaml
+
+from anchor.client import Client
+from tests.cli.processes import COMMAND, environment
+from tests.cluster.harness.secure import running_secure_cluster
+from tests.past.document import DOCUMENTS, commands_in
+from tests.security.issuers import FakeIssuer
+from tests.security.pki import create_pki
+from tests.support.waiting import READY_SECONDS, eventually
+from tests.tui.pty_terminal import Terminal
+
+pytestmark = pytest.mark.system
+
+PAGE = DOCUMENTS["login-ci"]
+SUBJECTS = {
+    "github": "repo:acme@12/shop@34:ref:refs/heads/main",
+    "gitlab": "project_path:acme/shop:ref_type:branch:ref:main",
+}
+TTL_SECONDS = 5
+
+
+def yaml_block(name):
+    return yaml.safe_load(re.search(rf"<!-- {name} -->\n```yaml\n(.*?)```", PAGE, re.DOTALL)[1])
+
+
+GITHUB_JOB = yaml_block("github")["jobs"]["deploy"]
+
+
+class TokenEndpoint(BaseHTTPRequestHandler):
+    """Responds as the URL in ``ACTIONS_ID_TOKEN_REQUEST_URL`` does."""
+
+    def do_GET(self):
+        site = self.server.site
+        site.requests += 1
+        if self.headers["Authorization"] != "bearer of-the-job":
+            self.send_error(401)
+        elif site.requests == site.failing_request:
+            self.send_error(503)
+        else:
+            (audience,) = parse_qs(urlsplit(self.path).query)["audience"]
+            token = site.token("github", aud=audience, ttl=TTL_SECONDS)
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps({"value": token}).encode())
+
+
+class Site:
+    """A directory in which shell commands run, as the administrator or as a job."""
+
+    def __init__(self, directory, node, port):
+        self.directory, self.requests, self.failing_request = directory, 0, None
+        self.url, self.subjects = f"https://127.0.0.1:{port}", dict(SUBJECTS)
+        self.variables = {
+            "ANCHOR_ENDPOINTS": f"localhost:{node.http_port}",
+            "ANCHOR_CA": str(directory / "s/ca.crt"),
+            "ACTIONS_ID_TOKEN_REQUEST_URL": f"http://127.0.0.1:{port}/token?api-version=2.0",
+            "ACTIONS_ID_TOKEN_REQUEST_TOKEN": "of-the-job",
+            "no_proxy": "*",
+        }
+        self.admin = {"ANCHOR_TOKEN_FILE": str(directory / "s/admin.token")}
+        self.job = {"ANCHOR_TOKEN_COMMAND": GITHUB_JOB["env"]["ANCHOR_TOKEN_COMMAND"]}
+        self.client = Client(
+            self.variables["ANCHOR_ENDPOINTS"], ca=self.variables["ANCHOR_CA"],
+            token=node.token, timeout=READY_SECONDS,
+        )  # fmt: skip
+        self.write("anchor.pyz", f'#!/bin/sh\nexec {shlex.join(COMMAND)} "$@"\n').chmod(0o755)
+        self.write("keys.json", json.dumps(FakeIssuer().key_set))
+
+    def token(self, service, **claims):
+        return FakeIssuer(url=f"{self.url}/{service}").token(sub=self.subjects[service], **claims)
+
+    def trust(self, service):
+        """Type the page's commands, with a loopback URL and pinned keys, so nothing is fetched."""
+        add, grant = (each.text for each in commands_in(PAGE) if f" {service}" in each.text)
+        self.run(re.sub(r"https://\S+", f"{self.url}/{service} --keys keys.json", add), self.admin)
+        self.run(grant, self.admin)
+
+    def write(self, name, text):
+        path = self.directory / name
+        path.parent.mkdir(exist_ok=True)
+        path.with_suffix(".new").write_text(text)
+        return path.with_suffix(".new").replace(path)
+
+    def read(self, name):
+        return path.read_text() if (path := self.directory / name).exists() else ""
+
+    @contextmanager
+    def running(self, line, user, log="log"):
+        with (
+            (self.directory / log).open("w") as output,
+            subprocess.Popen(
+                ["sh", "-c", line], cwd=self.directory, env=environment(**self.variables | user),
+                stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True,
+            ) as process,
+        ):  # fmt: skip
+            try:
+                yield process
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+                print(f"$ {line}\n{self.read(log)}")
+
+    def run(self, line, user, code=0):
+        with self.running(line, user) as process:
+            assert process.wait(READY_SECONDS) == code
+        return self.read("log")
+
+
+@pytest.fixture
+def site(tmp_path):
+    with (
+        running_secure_cluster(create_pki(tmp_path / "s", "node1"), 1) as cluster,
+        ThreadingHTTPServer(("127.0.0.1", 0), TokenEndpoint) as server,
+    ):
+        server.site = site = Site(tmp_path, cluster.nodes[0], server.server_port)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            with site.client:
+                site.trust("github")
+                yield site
+        finally:
+            server.shutdown()
+
+
+HOST = (
+    "./anchor.pyz sync shop/ --to shop.json --rollout rollouts/shop -- "
+    "sh -c 'touch applied; while test -e slow; do sleep 0.1; done'"
+)
+
+
+def test_github_job_outlasts_its_tokens(site):
+    site.client.put("shop/pool", "10")
+    site.write("config/pool", "50")
+    site.failing_request = 1
+    load, wait = (step["run"] for step in GITHUB_JOB["steps"][1:])
+    with site.running(HOST, site.admin, "host.log"):
+        eventually("the host has started", (site.directory / "applied").exists)
+        site.run(wait, site.admin)
+        slow = site.write("slow", "")
+        site.run(load, site.job)
+        before = site.requests
+        with site.running(wait, site.job) as job:
+            eventually("two tokens have expired", lambda: site.requests >= before + 3)
+            assert job.poll() is None
+            slow.unlink()
+            assert job.wait(READY_SECONDS) == 0
+        assert not re.search("token|auth|warning", site.read("log"))
+    assert "50" in site.read("shop.json")
+    assert f"github:{SUBJECTS['github']}" in site.run("./anchor.pyz log shop/pool", site.admin)
+
+    site.subjects["github"] = "repo:other@56/shop@78:ref:refs/heads/main"
+    assert f"github:{site.subjects['github']}" in site.run(load, site.job, code=1)
+    unauthorized = site.job | {"ACTIONS_ID_TOKEN_REQUEST_TOKEN": ""}
+    error = site.run(load, unauthorized, code=1)
+    assert re.search("token command (printed nothing|failed)", error)  # by the version of jq
+
+
+@pytest.mark.extended
+def test_gitlab_job(site):
+    site.trust("gitlab")
+    site.write("config/pool", "50")
+    job = yaml_block("gitlab")["deploy"]
+    tokens = {name: site.token("gitlab", **claims) for name, claims in job["id_tokens"].items()}
+    with site.running(HOST, site.admin, "host.log"):
+        site.run(job["script"][0], tokens)
+        eventually("the host has started", (site.directory / "applied").exists)
+        site.run(job["script"][1], tokens)
+
+
+@pytest.mark.extended
+def test_person_answers_a_prompt_slowly_while_a_value_is_piped(site):
+    token = site.token("github")
+    login = f"printf 'Password: ' >&2; read word; test $word = sesame && echo {token}"
+    line = f"echo piped | {shlex.join(COMMAND)} put shop/k --timeout 3s"
+    shell = ["setsid", "--wait", "--ctty", "sh", "-c"]
+    with Terminal(line, command=shell, **site.variables, ANCHOR_TOKEN_COMMAND=login) as terminal:
+        terminal.shows("Password:", READY_SECONDS)
+        time.sleep(4)  # longer than the timeout
+        terminal.type("sesame\n")
+        assert terminal.end() == 0, terminal.text
+    assert site.client.get("shop/k").strip() == b"piped"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("source", ["command", "file"])
+def test_long_running_subcommands_outlast_their_tokens(site, source):
+    grants = " ".join(
+        f"--read {each} --write {each}" for each in ("jobs/", "services/", "instance-states/")
+    )
+    site.run(f"./anchor.pyz user grant github:{SUBJECTS['github']} {grants}", site.admin)
+    user = site.job if source == "command" else {"ANCHOR_TOKEN_FILE": "token"}
+    lines = {
+        "watch": "watch shop/ --prefix",
+        "sync": "sync shop/ --to shop.json",
+        "exec": "exec shop/ --restart -- sh -c 'echo $N > seen; exec sleep 600'",
+        "lock": "lock jobs/a --ttl 10s -- sleep 600",
+        "waiter": "lock jobs/a --ttl 10s -- sleep 600",
+        "register": "register web 127.0.0.1:1 --ttl 10s",
+        "rollout": "rollout rollouts/shop --wait 10m --min-hosts 1",
+    }
+    number = 0
+
+    def step():
+        nonlocal number
+        site.write("token", site.token("github", ttl=TTL_SECONDS))
+        site.client.put("shop/n", f"v{(number := number + 1)}.")
+        time.sleep(0.2)
+
+    def leases():
+        found = [*site.client.items("jobs/"), *site.client.items("services/")]
+        return [(each.key, each.create_revision) for each in found]
+
+    step()
+    with ExitStack() as stack:
+        processes = [
+            stack.enter_context(site.running(f"exec ./anchor.pyz {line}", user, f"{name}.log"))
+            for name, line in lines.items()
+        ]
+        eventually("all run", lambda: step() or (len(leases()) == 3 and site.read("watch.log")))
+        first, held, end = number, leases(), time.monotonic() + 5 * TTL_SECONDS
+        while time.monotonic() < end:
+            step()
+        site.write("token", site.token("github"))
+        for name in "watch.log", "shop.json", "seen":
+            eventually(f"{name} is current", lambda name=name: f"v{number}." in site.read(name))
+        assert [each.poll() for each in processes] == [None] * len(lines)
+        assert leases() == held
+        seen = [int(each) for each in re.findall(r"v(\d+)\.", site.read("watch.log"))]
+        assert seen[seen.index(first + 1) :] == [*range(first + 1, number + 1)]
+        for name in lines:
+            assert not re.search("token|auth|warning|lost|error", site.read(f"{name}.log")), name
