@@ -24,7 +24,8 @@ from anchor.api.net.streaming import StreamHandoff
 from anchor.api.sessions import is_http_session
 from anchor.fsm import ListQuery
 from anchor.node.watch.fan_out import PROGRESS_SECONDS
-from anchor.replica.errors import NodeError
+from anchor.replica.errors import NodeError, Unauthenticated
+from anchor.security.access_policy import current_caller
 from anchor.security.permissions import prefix_range
 
 if TYPE_CHECKING:
@@ -190,6 +191,9 @@ class LockWaiter:
                 connection.send_stream(self._line(state))
                 if not connection.sleep():
                     return False
+                caller = current_caller.get()
+                if caller.permissions is None and caller.revocation:
+                    raise Unauthenticated(caller.revocation)  # As for a watch, this is no denial.
             last = self._line(state)
         except NodeError as error:
             last = self._format.error_event(error)

@@ -62,8 +62,9 @@ class TokenEndpoint(BaseHTTPRequestHandler):
 class Site:
     """A directory in which shell commands run, as the administrator or as a job."""
 
-    def __init__(self, directory, node, port):
+    def __init__(self, directory, cluster, port):
         self.directory, self.requests, self.failing_request = directory, 0, None
+        self.cluster, node = cluster, cluster.nodes[0]
         self.url, self.subjects = f"https://127.0.0.1:{port}", dict(SUBJECTS)
         self.variables = {
             "ANCHOR_ENDPOINTS": f"localhost:{node.http_port}",
@@ -127,7 +128,7 @@ def site(tmp_path):
         running_secure_cluster(create_pki(tmp_path / "s", "node1"), 1) as cluster,
         ThreadingHTTPServer(("127.0.0.1", 0), TokenEndpoint) as server,
     ):
-        server.site = site = Site(tmp_path, cluster.nodes[0], server.server_port)
+        server.site = site = Site(tmp_path, cluster, server.server_port)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             with site.client:
@@ -244,3 +245,4 @@ def test_long_running_subcommands_outlast_their_tokens(site, source):
         assert seen[seen.index(first + 1) :] == [*range(first + 1, number + 1)]
         for name in lines:
             assert not re.search("token|auth|warning|lost|error", site.read(f"{name}.log")), name
+        assert not re.search("to read the prefix .* expired", site.cluster.logs())
