@@ -40,7 +40,11 @@ def connect(plan: RunSubcommand, *, sessions: bool = False) -> Client:
     """Return a client for the plan's endpoints, and put its credentials in the environment."""
     os.environ.update(plan.variables)
     timeout, connect_timeout = plan.timeout_ms / 1000, plan.connect_timeout_ms / 1000
-    return Client(plan.endpoints, timeout=timeout, patience=connect_timeout, sessions=sessions)
+    client = Client(plan.endpoints, timeout=timeout, patience=connect_timeout, sessions=sessions)
+    credentials = client._credentials  # noqa: SLF001 - not for applications
+    if credentials and credentials.token_command:
+        credentials.token_command.log_in()
+    return client
 
 
 def run(plan: RunSubcommand) -> int:
@@ -60,9 +64,6 @@ def _run_with_client(
 ) -> int:
     subject = " ".join((plan.subcommand, *plan.operands[:1]))
     with connect(plan, sessions=subcommand.uses_sessions) as client:
-        credentials = client._credentials  # noqa: SLF001 - not for applications
-        if credentials and credentials.token_command:
-            credentials.token_command.log_in()
         try:
             with _retrying(client, plan.idempotency_key), _showing_searches():
                 return handler(client, plan)
