@@ -5,6 +5,7 @@
 - Output: ``text``, ``units`` and the ``warning_limiter``.
 - Numbers and errors in the APIs: ``revisions``, ``numeric_id``, ``defaults`` and ``effects``.
 - Cluster rules: ``quorum`` counts tolerated failures, and ``client_limits`` shares out a limit.
+- Parsers: ``bounded_cache`` keeps their results within a bound in bytes.
 - Compatibility: ``protocols`` lists the features of each version of the peer protocol.
 - The layout of keys: ``instances`` of services, and ``rollouts``.
 - The health of a service: ``instance_states``, ``replacements`` of lost instances, and ``floor``

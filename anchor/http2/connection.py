@@ -353,7 +353,7 @@ class Http2Connection(Generic[S, R]):
             self._on_priority(flags, stream_id, block[:5])
             block = block[5:]
         if len(block) > self._limits.max_header_bytes:
-            raise ProtocolError(frames.ENHANCE_YOUR_CALM, "the header block is too large")
+            raise self._headers_too_large()
         if not flags & END_HEADERS:
             self._fragments, self._fragments_start = [block], (flags & END_STREAM, stream_id)
             return
@@ -390,10 +390,15 @@ class Http2Connection(Generic[S, R]):
         fragments.append(payload)
         size = sum(map(len, fragments))
         if len(fragments) > _MAX_HEADER_FRAMES or size > self._limits.max_header_bytes:
-            raise ProtocolError(frames.ENHANCE_YOUR_CALM, "the header block is too large")
+            raise self._headers_too_large()
         if flags & END_HEADERS:
             self._fragments = []
             self._on_headers(first_flags | END_HEADERS, stream_id, b"".join(fragments))
+
+    def _headers_too_large(self) -> ProtocolError:
+        limit = self._limits.max_header_bytes >> 10
+        reason = f"the header block is too large: it may have {limit} KiB including any token"
+        return ProtocolError(frames.ENHANCE_YOUR_CALM, reason)
 
     def _on_priority(self, _flags: int, stream_id: int, payload: bytes) -> None:
         """Validate a priority and ignore it, because priorities are deprecated (§5.3.2)."""

@@ -3,8 +3,9 @@
 A client that repeats a call sends the same few bytes, which refer to the connection's dynamic
 table. The decoder therefore caches the result for each block until that table changes. grpc-go
 changes it with almost every call that has a deadline, because it indexes ``grpc-timeout`` too. So
-an uncached block must be cheap as well: an indexed field is one list lookup, and short strings are
-Huffman-decoded once.
+an uncached block must be cheap as well: an indexed field is one list lookup, and strings are
+Huffman-decoded once. That matters most for a JWT, which the timeouts keep evicting from the table,
+and which is sent with every call if it exceeds the table's 4 KiB.
 
 The encoder never uses the dynamic table, so its output can be computed once for all connections.
 """
@@ -18,6 +19,7 @@ from hpack import HPACKError
 from hpack.huffman_table import decode_huffman
 from hpack.table import HeaderTable
 
+from anchor.conventions.bounded_cache import BoundedCache
 from anchor.http2.frames import COMPRESSION_ERROR, DEFAULT_TABLE_BYTES, ProtocolError
 
 if TYPE_CHECKING:
@@ -28,8 +30,8 @@ Headers = list[Field]
 R = TypeVar("R")
 
 EMPTY_TABLE_UPDATE = b"\x20"  # §6.3: sets the size of the dynamic table to 0
-MAX_CACHED_BLOCKS = 128
-MAX_CACHED_BLOCK_BYTES = 2048
+_MAX_CACHED_BLOCKS = 128
+_MAX_CACHED_BYTES = 2048  # of each block, and of its fields
 _STATIC_TABLE: tuple[Field, ...] = ((b"", b""), *HeaderTable.STATIC_TABLE)  # indexes start at 1
 _STATIC_FIELDS = {field: index for index, field in enumerate(_STATIC_TABLE)}
 _STATIC_NAMES = {name: index for (name, _), index in _STATIC_FIELDS.items()}
@@ -54,9 +56,9 @@ def encode_headers(headers: Headers) -> bytes:
     return b"".join(parts)
 
 
-def is_small(fields: Headers) -> bool:
-    """Return whether decoded fields may be cached. One byte of a block can expand to 4 KiB."""
-    return sum([len(name) + len(value) for name, value in fields]) <= MAX_CACHED_BLOCK_BYTES
+def decoded_bytes(fields: Headers) -> int:
+    """Return the size of decoded fields. One byte of a block can expand to 4 KiB."""
+    return sum([len(name) + len(value) for name, value in fields])
 
 
 class HeaderDecoder(Generic[R]):
@@ -83,8 +85,8 @@ class HeaderDecoder(Generic[R]):
         self._table_changed = False
         fields = self.decode(block)
         request = self._parse_request(fields)
-        if not self._table_changed and len(block) <= MAX_CACHED_BLOCK_BYTES and is_small(fields):
-            if len(self._cache) >= MAX_CACHED_BLOCKS:
+        if not self._table_changed and max(len(block), decoded_bytes(fields)) <= _MAX_CACHED_BYTES:
+            if len(self._cache) >= _MAX_CACHED_BLOCKS:
                 self._cache.clear()
             self._cache[block] = request
         return request
@@ -187,9 +189,13 @@ def _decode_string(block: bytes, offset: int) -> tuple[bytes, int]:
     if end > len(block):
         raise IndexError
     text = block[offset:end]
-    if is_huffman:
-        text = _decode_short_huffman(text) if size <= _SHORT_STRING_BYTES else decode_huffman(text)
-    return text, end
+    if not is_huffman:
+        return text, end
+    if size <= _SHORT_STRING_BYTES:
+        return _decode_short_huffman(text), end
+    # Decoding makes a string at most 8/5 as long.
+    return _long_strings.get(text) or _long_strings.add(text, decode_huffman(text), 3 * size), end
 
 
 _decode_short_huffman = lru_cache(1024)(decode_huffman)
+_long_strings: BoundedCache[bytes, bytes] = BoundedCache(8 << 20)  # about 3,000 JWTs

@@ -10,6 +10,7 @@ from hpack.table import HeaderTable
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.etcd.grpc.request_head import parse_request_headers
 from anchor.http2.headers import HeaderDecoder, encode_headers
 
 if TYPE_CHECKING:
@@ -44,6 +45,20 @@ def test_small_block_that_expands_to_large_fields_is_not_cached() -> None:
     block = encoder.encode(fields)
     assert len(block) == 10
     assert decoder.decode_request(block) is not decoder.decode_request(block)
+
+
+@pytest.mark.parametrize("token_bytes", [1000, 16 << 10])
+def test_a_token_that_leaves_the_table_is_decoded_and_parsed_once(token_bytes: int) -> None:
+    encoder, decoder = Encoder(), HeaderDecoder(parse_request_headers)
+    fields = {":method": "POST", ":scheme": "http", ":path": "/a/b"}
+    fields |= {"content-type": "application/grpc", "token": "t" * token_bytes}
+    heads = []
+    for _ in range(2):
+        encoder.header_table_size = 0
+        encoder.header_table_size = 4096
+        heads.append(decoder.decode_request(encoder.encode(fields))[0])
+    assert heads[0] is heads[1]
+    assert decoder.decode(Encoder().encode(fields))[-1][1] is heads[0].token
 
 
 def test_indexed_timeouts_that_shift_and_evict_the_other_fields() -> None:

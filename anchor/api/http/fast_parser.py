@@ -23,13 +23,13 @@ from anchor.api.http.request_headers import (
 )
 from anchor.api.http.target import HOST, path_form
 from anchor.api.http.wsgi import CONDITION_HEADER_NAMES
+from anchor.conventions.bounded_cache import BoundedCache
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 
 MAX_LINE_BYTES = 16 << 10  # a fully escaped key of 4 KiB, and a margin
 MAX_HEAD_BYTES = 32 << 10
-_MAX_CACHED_BYTES = 512
-_MAX_CACHED = 1024
+MAX_FIELD_BYTES = 17 << 10  # a JWT of 16 KiB, which has many groups, and a margin
 
 GATEWAY_PREFIX = b"/v3/"  # etcd's JSON gateway
 GATEWAY_ROUTE = "/v3/{call:path}"
@@ -50,9 +50,11 @@ _CALL_LINE = re.compile(
     % "|".join(GATEWAY_CALLS).encode()
 )
 # RFC 9110 §5.6.2 and §5.5: a token, then visible, blank or non-ASCII characters. No line starts
-# with a blank, so there is no line folding.
+# with a blank, so there is no line folding. Only a token may be longer than ``_CONDITIONS`` allow.
 _FIELDS = re.compile(
-    rb"(?>(?:\r\n[!#$%&'*+.^_`|~0-9A-Za-z-]++:[\t -~\x80-\xff]{0,4096}+){0,64})\r\n\r\n"
+    rb"(?>(?:\r\n(?:[Aa]uthorization:[\t -~\x80-\xff]{0,%d}+"
+    rb"|[!#$%%&'*+.^_`|~0-9A-Za-z-]++:[\t -~\x80-\xff]{0,4096}+)){0,64})\r\n\r\n"
+    % (MAX_FIELD_BYTES - len(b"Authorization:\r\n"))
 )
 # The headers that differ from request to request.
 _CONDITIONS = re.compile(
@@ -158,10 +160,11 @@ def _may_be_incomplete(buffer: bytes, begin: int) -> bool:
 
 # Apart from conditions, a client sends the same headers with each request, so they are cached. That
 # saves 5 to 7 µs of CPU time, out of about 27 for a lease read and 200 for a write (measured on
-# ``parse_head`` with and without the cache, best of 30 rounds).
-_header_cache: dict[bytes, _Headers] = {}
+# ``parse_head`` with and without the cache, best of 30 rounds). It holds the headers of about 2,500
+# clients that each have a JWT.
+_header_cache: BoundedCache[bytes, _Headers] = BoundedCache(4 << 20)
 # Tokens are interned, so that they can be compared by identity.
-_tokens: dict[bytes, bytes] = {}
+_tokens: BoundedCache[bytes, bytes] = BoundedCache(4 << 20)
 
 
 def _parse_headers(block: bytes) -> _Headers | None:
@@ -232,15 +235,9 @@ def _parse_constant_headers(block: bytes) -> _Headers | None:
     options = (fields.get(_CONSISTENCY), wants_json(fields.get(_ACCEPT)), None)
     token = parse_authorization(fields.get(_AUTHORIZATION))
     if token is not None:
-        if len(_tokens) >= _MAX_CACHED:
-            _tokens.clear()
-        token = _tokens.setdefault(token, token)
+        token = _tokens.get(token) or _tokens.add(token, token, len(token))
     parsed = options, None if length is None else int(length), close, token, message
-    if len(block) <= _MAX_CACHED_BYTES:
-        if len(_header_cache) >= _MAX_CACHED:
-            _header_cache.clear()
-        _header_cache[block] = parsed
-    return parsed
+    return _header_cache.add(block, parsed, len(block))
 
 
 def _relevant_fields(lines: bytes) -> dict[int, bytes] | None:

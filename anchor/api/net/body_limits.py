@@ -27,6 +27,10 @@ if TYPE_CHECKING:
 
 _DISCARD_BYTES = 64 << 10
 _TLS_RECORD_PREFIX = b"\x16\x03"  # RFC 8446 §5.1: a handshake record of any TLS version
+_HEAD_TOO_LARGE = (
+    "the head of the request is too large: a token or another header may have 16 KiB, "
+    "and up to 100 headers may have 64 KiB in all"
+)
 # Matches a write whose Idempotency-Key exceeds the size limit of a header.
 _LONG_KEY = re.compile(
     rb"(?:PUT|POST|DELETE) [^\r\n]*\r\n(?:[^\r\n]+\r\n)*?(?i:idempotency-key):[^\r\n]{8000}"
@@ -182,7 +186,7 @@ def parse_error_to_problem(error: Exception, buffer: bytes) -> Problem:
             return Problem(400, "key_too_large", "the key is too large")
         return Problem(414, "target_too_long", "the target of the request is too long")
     if isinstance(error, parser_errors.LimitRequestHeaders):
-        too_large = Problem(431, "head_too_large", "the head of the request is too large")
+        too_large = Problem(431, "head_too_large", _HEAD_TOO_LARGE)
         return bad_idempotency_key() if _LONG_KEY.match(buffer) else too_large
     if isinstance(error, parser_errors.UnsupportedTransferCoding):
         return Problem(501, "not_implemented", detail)

@@ -20,6 +20,7 @@ from gunicorn.app.base import BaseApplication
 from gunicorn.arbiter import Arbiter
 from gunicorn.glogging import Logger
 
+from anchor.api.http.fast_parser import MAX_FIELD_BYTES
 from anchor.api.server.dispatch import ServerContext
 from anchor.settings import RESTART_EXIT_CODE
 from anchor.system import supervisor
@@ -200,7 +201,7 @@ def options(listener_fd: int, directory: str = "") -> dict[str, Any]:
         "http_parser": "python",  # do not depend on which parsers are installed
         "limit_request_line": 0,  # ``Source`` limits the size of the whole request head
         "limit_request_fields": 100,
-        "limit_request_field_size": 8190,
+        "limit_request_field_size": MAX_FIELD_BYTES,
         # No proxy is trusted: these headers would let a client change the root path.
         "forwarded_allow_ips": "",
         "forwarder_headers": "",

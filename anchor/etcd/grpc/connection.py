@@ -116,12 +116,12 @@ class Connection(ReceiveFlowControl):
             self._pings.close()
             self.http.detach()
 
-    def close(self, code: int = frames.NO_ERROR) -> None:
+    def close(self, code: int = frames.NO_ERROR, reason: str = "") -> None:
         """Send GOAWAY if possible and abort all calls. Idempotent, and never blocks."""
         if self.is_closed:
             return
         self._is_corked = True
-        self.http.send_goaway(code)
+        self.http.send_goaway(code, reason)
         self.is_closed = True
         if not self.is_socket_full:
             with suppress(OSError):
@@ -252,7 +252,7 @@ class Connection(ReceiveFlowControl):
                 self._readable.stop()
                 self.resources.read_turns.defer(self._read_in_turn)
         except ProtocolError as error:
-            self.close(error.code)
+            self.close(error.code, str(error))
         except Exception as error:  # noqa: BLE001 - one client must not affect others
             report("a gRPC connection", error)
             self.close(frames.INTERNAL_ERROR)

@@ -6,9 +6,10 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from anchor.conventions.bounded_cache import BoundedCache
 from anchor.conventions.effects import Effect
 from anchor.http2.grpc_framing import parse_timeout
-from anchor.http2.headers import MAX_CACHED_BLOCKS, is_small
+from anchor.http2.headers import decoded_bytes
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 
@@ -24,6 +25,7 @@ _FORBIDDEN_IN_VALUE = re.compile(rb"[\0\r\n]")
 _WORD = re.compile(rb"[^\0- ]+")  # a method or a path
 _LENGTH = re.compile(rb"[0-9]{1,18}")
 MAX_HEADER_BYTES = 32 << 10  # enough for a listing with two percent-encoded keys of 4 KiB
+_FIELD_BYTES = 130  # the tuple and the two objects of a cached field
 _MAX_HTTP1_BYTES = 36 << 10  # exceeds the header list size that the connection announces
 
 
@@ -48,7 +50,7 @@ Request = tuple[RequestHead, float | None]
 """A head, and the client's timeout in seconds."""
 
 # Shared by all connections. The calls of one program usually differ only in their timeouts.
-_head_cache: dict[tuple[Field, ...], RequestHead] = {}
+_head_cache: BoundedCache[tuple[Field, ...], RequestHead] = BoundedCache(8 << 20)
 
 
 def parse_request_headers(fields: Headers) -> Request:
@@ -63,10 +65,8 @@ def parse_request_headers(fields: Headers) -> Request:
     head = _head_cache.get(key)
     if head is None:
         head = _parse_head(fields)
-        if len(_head_cache) >= MAX_CACHED_BLOCKS:
-            _head_cache.clear()
-        if is_small(fields):
-            _head_cache[key] = head
+        size_bytes = decoded_bytes(fields) + _FIELD_BYTES * len(fields) + len(head.http1)
+        _head_cache.add(key, head, size_bytes)
     return head, timeout
 
 

@@ -26,6 +26,7 @@ from anchor.api.http.responses import Problem
 from anchor.api.http.wsgi import CONDITION_HEADER_NAMES
 from anchor.api.kv import preconditions as api_conditions
 from anchor.api.server.application import options
+from anchor.conventions.bounded_cache import BoundedCache
 from anchor.security.tokens import parse_authorization
 from anchor.settings import decode_message
 from tests.api.http.samples import FIELDS, IN_SESSION, LINES, SESSION
@@ -257,15 +258,16 @@ def test_the_header_cache_is_bounded_and_ignores_conditions() -> None:
             parse_options(b"idempotency-key: %d" % number, b'If-Match: "%d"' % number) is not None
         )
     assert len(parser_module._header_cache) == 1
-    for number in range(2000):
-        assert parse_options(b"Other: %d" % number) is not None
-    assert len(parser_module._header_cache) <= 1024
-    parser_module._header_cache.clear()
-    assert parse_options(b"Other: " + b"x" * 600) is not None
-    assert not parser_module._header_cache
+    for number in range(300):
+        assert parse_options(b"Authorization: Bearer %016384d" % number) is not None
+    for cache in (parser_module._header_cache, parser_module._tokens):
+        assert sum(map(len, cache)) <= 4 << 20
 
 
-def test_constant_headers_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("token_bytes", [50, 1000, 16 << 10])
+def test_constant_headers_are_parsed_once(
+    monkeypatch: pytest.MonkeyPatch, token_bytes: int
+) -> None:
     """The speed of the fast parser depends on this."""
     read: list[bytes] = []
     parse_constant = parser_module._parse_constant_headers
@@ -274,11 +276,11 @@ def test_constant_headers_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> No
         read.append(block)
         return parse_constant(block)
 
-    parser_module._header_cache.clear()
+    monkeypatch.setattr(parser_module, "_header_cache", BoundedCache(4 << 20))
     monkeypatch.setattr(parser_module, "_parse_constant_headers", count)
     for number in range(3):
         for lines in ((), (IN_SESSION,), (b"Idempotency-Key: %d" % number,)):
-            assert parse_options(*lines) is not None
+            assert parse_options(b"Authorization: Bearer " + b"t" * token_bytes, *lines) is not None
     assert len(read) == 1
 
 
@@ -309,6 +311,7 @@ def test_every_prefix_of_a_head_is_incomplete(length: int) -> None:
         (b"Host: h\r\n", b"Host: h\r\nA: b\x0bc\r\n"),
         (b"Host: h\r\n", b"Host: h\r\n" + b"A: b\r\n" * 100),
         (b"Host: h\r\n", b"Host: h\r\nA: " + b"b" * 5000 + b"\r\n"),
+        (b"Host: h\r\n", b"Host: h\r\nAuthorization: " + b"b" * 17_393 + b"\r\n"),
         (b": 5", b": 5\r\nContent-Length: 5"),
         (b": 5", b": 1001"),
         (b": 5", b": +5"),

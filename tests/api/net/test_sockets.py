@@ -179,7 +179,7 @@ def test_absolute_targets_are_understood(client: Client) -> None:
             id="an endless chunk extension",
         ),
         pytest.param(
-            request("PUT", "/kv/k", "Transfer-Encoding: chunked") + b"0\r\nA: " + b"b" * 1_000_000,
+            request("PUT", "/kv/k", "Transfer-Encoding: chunked") + b"0\r\nA: " + b"b" * 2_000_000,
             400,
             id="an endless trailer",
         ),
@@ -187,7 +187,7 @@ def test_absolute_targets_are_understood(client: Client) -> None:
         (request("GET", "/status", "Host: another"), 400),
         (request("GET", "/status", "A: b\x01c"), 400),
         (request("GET", "/status\x01"), 400),
-        (request("GET", "/kv/k", "A: " + "b" * 9000), 431),
+        (request("GET", "/kv/k", "A: " + "b" * 18_000), 431),
         (request("GET", "/kv/k", *["A: b"] * 200), 431),
         (request("GET", "/kv/k", *["A: " + "b" * 8000] * 20), 431),
         (request("GET", "/" + "k" * 100_000), 414),
@@ -231,7 +231,7 @@ def test_forwarding_headers_are_ignored(server: Server) -> None:
 
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
-@pytest.mark.parametrize("size", [256, 4096, 4097, 8190, 10_000, 30_000])
+@pytest.mark.parametrize("size", [256, 4096, 4097, 8190, 20_000, 30_000])
 def test_an_oversized_idempotency_key_gets_its_own_error(
     server: Server, line: str, size: int
 ) -> None:
@@ -241,7 +241,7 @@ def test_an_oversized_idempotency_key_gets_its_own_error(
         response = server.exchange(request(method, "/kv/never", line, key))
         assert (response.status, response.problem["code"]) == (400, "bad_idempotency_key")
     response = server.exchange(request("GET", "/kv/never", line, key))
-    assert response.status == (404 if size <= 8000 else 431)
+    assert response.status == (404 if size <= 16 << 10 else 431)
 
 
 # --------------------------------------------------------------------------- bodies

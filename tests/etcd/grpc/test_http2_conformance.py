@@ -235,7 +235,8 @@ def reaction_to(server: FakeGrpcServer, data: bytes) -> Reaction:
         client.send(data + frame(PING, 0, 0, b"go on ?!"))
         for kind, _, _, content in client.frames():
             if kind in {GOAWAY, RESET}:
-                errors.append((kind, int.from_bytes(content[-4:], "big")))
+                code = content[4:8] if kind == GOAWAY else content
+                errors.append((kind, int.from_bytes(code, "big")))
             elif content == b"go on ?!":
                 return [*errors, (PING, 0)]
     return errors
