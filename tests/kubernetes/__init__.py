@@ -10,6 +10,6 @@ The stand-in runs init containers, sidecars and probes, but differs from a kubel
 - Every image is this machine's Python with glibc and without a shell.
 - A probe has no time limit of its own, and a failing startup probe never stops its container.
 - A pod's readiness is that of its main container. The delay before a restart does not grow.
-- The files of a Secret or ConfigMap change only when a container starts.
+- The files of a Secret, a ConfigMap or a projected token change only when a container starts.
 - In a shared PID namespace, a container's other processes outlive its first one.
 """

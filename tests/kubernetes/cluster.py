@@ -152,6 +152,11 @@ class Kubernetes:
         name: str = self.get("pvc", claim)["spec"]["volumeName"]
         return self._kubelet.directory / "volumes" / name
 
+    def pod_volume(self, pod: str, pattern: str) -> Path:
+        """Return the directory behind a pod's own volume, whose name matches a glob."""
+        (path,) = (self._pod(pod).directory / "volumes").glob(pattern)
+        return path
+
     def kill(self, *pods: str) -> None:
         """Delete pods without a grace period, and wait until their processes are gone."""
         running = [self._pod(pod) for pod in pods]

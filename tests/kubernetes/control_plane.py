@@ -11,6 +11,14 @@ from contextlib import ExitStack, chdir, closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
+
 from tests.etcd import servers
 from tests.etcd.control_plane import kubeadm
 from tests.etcd.control_plane.api import Api, ApiError
@@ -94,6 +102,18 @@ class ControlPlane:
         paths = (Path("/proc/thread-self/ns", kind) for kind in ("net", "mnt"))
         return [self._cleanup.enter_context(path.open()).fileno() for path in paths]
 
+    def sign_with_new_key(self) -> None:
+        """Restart the apiserver with a new key for tokens. It still accepts the previous ones."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+        (self._pki / "sa.key").write_bytes(private)
+        with (self._pki / "sa.pub").open("ab") as accepted:
+            accepted.write(public)
+        self._processes["kube-apiserver"].kill()
+        self._processes["kube-apiserver"].wait()
+        self._start_apiserver()
+
     def _start_apiserver(self) -> None:
         (self._directory / "tokens.csv").write_text(f"{self._token},admin,admin,system:masters\n")
         self._start(
@@ -106,7 +126,7 @@ class ControlPlane:
             "--authorization-mode=RBAC",
             "--service-account-key-file=pki/sa.pub",
             "--service-account-signing-key-file=pki/sa.key",
-            "--service-account-issuer=https://kubernetes.default.svc",
+            f"--service-account-issuer=https://kubernetes.default.svc.{DOMAIN}",  # as with kubeadm
             f"--service-cluster-ip-range={SERVICES_NETWORK}",
             "--disable-admission-plugins=TaintNodesByCondition",  # the node sends no heartbeats
             "--enable-priority-and-fairness=false",

@@ -1,4 +1,4 @@
-"""The code blocks of the manual's page on pods."""
+"""The code blocks of the manual's pages on pods."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from anchor.cli.usage import manual
 if TYPE_CHECKING:
     from tests.kubernetes.rendering import Manifest
 
-_PAGE = (manual.DIRECTORY / "pods.md").read_text()
-BLOCKS: dict[str, str] = dict(re.findall(r"(?s)<!-- pods: (\w+) -->\n```\w+\n(.*?)\n```", _PAGE))
+_PAGES = "".join((manual.DIRECTORY / name).read_text() for name in ("pods.md", "login-pods.md"))
+BLOCKS: dict[str, str] = dict(re.findall(r"(?s)<!-- pods: (\w+) -->\n```\w+\n(.*?)\n```", _PAGES))
 
 
 def manifests(name: str) -> list[Manifest]:
@@ -26,3 +26,12 @@ def manifests(name: str) -> list[Manifest]:
     script["data"]["reload.py"] = text
     deployment["spec"]["template"]["spec"] |= yaml.safe_load(BLOCKS["shared"])
     return [script, deployment]
+
+
+def with_service_account(name: str) -> list[Manifest]:
+    """Return a recipe after the changes of the page on logins."""
+    found, changes = manifests(name), yaml.safe_load(BLOCKS["projected"])
+    spec, (volume,) = found[-1]["spec"]["template"]["spec"], changes.pop("volumes")
+    volumes = [volume if each["name"] == volume["name"] else each for each in spec["volumes"]]
+    spec |= {**changes, "volumes": volumes}
+    return found

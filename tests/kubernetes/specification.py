@@ -151,8 +151,7 @@ class Specification:
     def _files(self, projection: Manifest) -> dict[str, str]:
         ((kind, source),) = projection.items()
         if kind == "serviceAccountToken":
-            path = f"{self._prefix}/serviceaccounts/{self._spec['serviceAccountName']}/token"
-            return {source["path"]: self._api.create(path, {"spec": {}})["status"]["token"]}
+            return {source["path"]: self._token(source)}
         if kind == "downwardAPI":
             return {item["path"]: self._field(item["fieldRef"]) for item in source["items"]}
         content = self._content(kind, source)
@@ -160,6 +159,14 @@ class Specification:
         if source.get("optional"):
             items = [item for item in items if item["key"] in content]
         return {item["path"]: content[item["key"]] for item in items}
+
+    def _token(self, source: Manifest) -> str:
+        """Request a token that is bound to the pod."""
+        pod = {"kind": "Pod", "name": self._metadata["name"], "uid": self._metadata["uid"]}
+        spec = {"boundObjectRef": pod, "expirationSeconds": source["expirationSeconds"]}
+        spec["audiences"] = [source["audience"]] if "audience" in source else []
+        path = f"{self._prefix}/serviceaccounts/{self._spec['serviceAccountName']}/token"
+        return str(self._api.create(path, {"spec": spec})["status"]["token"])
 
     def _apply_fs_group(self, root: Path, mode: int) -> None:
         """Follow the policy ``OnRootMismatch``."""
