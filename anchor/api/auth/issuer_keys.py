@@ -53,7 +53,7 @@ class _Fetches:
     """This node's fetches from one issuer. The times are monotonic."""
 
     record: bytes  # the issuer's settings
-    latest: gevent.Greenlet[[], None] | None = None
+    latest: gevent.Greenlet[..., None] | None = None
     started_at: float = -math.inf
     demanded_at: float = -math.inf  # by a token
     failure: str = ""

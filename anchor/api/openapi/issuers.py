@@ -25,7 +25,7 @@ from anchor.security.issuers import ISSUER_NAME, ISSUER_NAME_RULE
 _NAME = parameter(
     "path", "name", text(f"The issuer; {ISSUER_NAME_RULE}.", pattern=f"^{ISSUER_NAME}$"), "corp"
 )
-_LENGTH = {"minLength": 1, "maxLength": MAX_TEXT_LENGTH}
+_LENGTH: common.Json = {"minLength": 1, "maxLength": MAX_TEXT_LENGTH}
 _URL = text("The exact value of the claim `iss`.", **_LENGTH)
 _AUDIENCES = array(text(**_LENGTH), "The claim `aud` must have one of these.") | {
     "minItems": 1,
