@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 # Writers of JSON may escape / + and =, and those of Java properties escape : and =.
-_VALUE = re.compile(r"anchor-age-v1\\?:YWdl(?:[A-Za-z0-9+/=]|\\[/=]|\\u00(?:2[BbFf]|3[Dd]))*+")
+_VALUE = re.compile(r"anchor-age-v1\\?:YWdl(?>(?:[A-Za-z0-9+/=]++|\\[/=]|\\u00(?:2[BbFf]|3[Dd]))*)")
 _ESCAPE = re.compile(r"\\u00(..)|\\")
 
 

@@ -228,7 +228,14 @@ def test_etcd(page, shell, admin):
             eventually("it is copied", lambda: output() is not None and admin.get("app/flag"))
 
 
-def test_secrets(page, shell, admin):
+@pytest.fixture(scope="module")
+def sops_directory():
+    """Fetches sops before the test enters a network without a package source."""
+    return conda.require_package("go-sops")
+
+
+def test_secrets(page, shell, admin, sops_directory):
+    shell.variables["PATH"] += f":{sops_directory}"
     shell.log_in_with("ann", "shop/", "billing/", "mail/")
     shell.run("printf db1 > password")
     page.run("keygen my.key")
@@ -257,7 +264,6 @@ def test_secrets(page, shell, admin):
 
 
 def check_move_from_sops(page, shell):
-    shell.variables["PATH"] += f":{conda.require_package('go-sops')}"
     shell.variables["SOPS_AGE_KEY_FILE"] = "my.key"
     awkward = "a $b #c 'd'"
     shell.write("old.env", f"# A comment\npool=20\nDB_PASSWORD={awkward}\nAPI_TOKEN=t\n")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.security.access_policy import (
     CALL_REQUIREMENTS,
@@ -26,22 +24,7 @@ from anchor.security.users import (
     hash_token,
     token_record_name,
 )
-
-
-@dataclass
-class Records:
-    """A stand-in for the state machine's access records."""
-
-    access_version: int = 0
-    records: dict[bytes, bytes] = field(default_factory=dict)
-
-    def access(self) -> dict[bytes, bytes]:
-        return dict(self.records)
-
-    def put(self, name: bytes, record: bytes) -> None:
-        """Write one record."""
-        self.records[name] = record
-        self.access_version += 1
+from tests.security.records import Records
 
 
 def records_with(*tokens: bytes) -> Records:

@@ -20,7 +20,7 @@ from anchor.security.jwts import usable_keys
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import ISSUER, USER, User, removal_records
 from tests.security.issuers import FakeIssuer
-from tests.security.test_access_policy import Records
+from tests.security.records import Records
 
 CORP = FakeIssuer()
 HOUR = 3600

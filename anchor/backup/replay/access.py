@@ -170,7 +170,8 @@ def _issuer_revocations(at_point: Records, latest: Records) -> Records:
 
     Its latest keys cannot take their place, because they may be an intruder's.
     """
-    later, changes = Accounts.load(0, latest).issuers, {}
+    later = Accounts.load(0, latest).issuers
+    changes: Records = {}
     for name, issuer in Accounts.load(0, at_point).issuers.items():
         if name not in later or any(k not in later[name].pinned_keys for k in issuer.pinned_keys):
             changes |= issuer_removal(issuer)

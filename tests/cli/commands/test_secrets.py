@@ -6,7 +6,6 @@ import re
 import subprocess
 from base64 import b64decode, b64encode
 from functools import partial
-from types import SimpleNamespace
 
 import pytest
 
@@ -16,51 +15,20 @@ from anchor.client import DecryptionError
 from anchor.client.core.operations import Operations
 from anchor.client.editing import save_edit
 from anchor.client.encryption import decrypt, encrypt
-from anchor.conventions.text import ENCRYPTED_PREFIX, ENCRYPTION_MARKER, is_encrypted
-from tests.backup.locations.keys import age_program, new_identity
+from anchor.conventions.text import ENCRYPTED_PREFIX, ENCRYPTION_MARKER
+from tests.backup.locations.keys import age_program
+from tests.cli.commands.secret_keys import SECRET, ann, bob, key, opened
 from tests.cli.in_process import anchor, app, client, endpoint
 from tests.cli.processes import run
 
-__all__ = ["anchor", "app", "client", "endpoint"]
+__all__ = ["anchor", "ann", "app", "bob", "client", "endpoint", "key"]
 
 pytestmark = pytest.mark.system
-
-SECRET = b"hunter2-marker"
-
-
-def person(file):
-    public = new_identity(file)
-    return SimpleNamespace(
-        file=file, public=public, identity=f"--identity={file}", recipient=f"--recipient={public}"
-    )
-
-
-@pytest.fixture
-def ann(tmp_path):
-    return person(tmp_path / "ann")
-
-
-@pytest.fixture
-def bob(tmp_path):
-    return person(tmp_path / "bob")
-
-
-@pytest.fixture
-def key(client, app, ann):
-    """A key whose value is encrypted for ann."""
-    client.put(f"{app}pw", encrypt(SECRET, [ann.public]))
-    return f"{app}pw"
 
 
 @pytest.fixture
 def shell(endpoint, tmp_path):
     return partial(run, cwd=tmp_path, ANCHOR_ENDPOINTS=endpoint)
-
-
-def opened(client, key, reader):
-    stored = client.get(key)
-    assert is_encrypted(stored)
-    return decrypt(key, stored, reader.file)
 
 
 def test_keys_and_values_are_exchanged_with_the_real_age(shell, client, app, tmp_path):
