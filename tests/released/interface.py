@@ -157,7 +157,7 @@ def flags_in_help() -> set[str]:
         plan_for([*subcommand, "--help"], {})
         for subcommand in ([], *([each] for each in SUBCOMMANDS))
     ]
-    plans.append(plan_for(["help", "flags"], {}))
+    plans += [plan_for(["help", page], {}) for page in ("flags", "reference-commands")]
     found = {flag for plan in plans for flag in re.findall(r"--[a-z][a-z-]+", str(plan))}
     return {flag for flag in found if not flag.endswith("-")}  # 0.7.0 wraps lines inside flags
 
