@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
-import os
-import shutil
-import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.programs import conda, debian, golang, pypi
+from tests.support.programs import conda, debian, golang, npm, pypi
 
 DRIVERS = Path(__file__).parent / "drivers"
 JAVA_PACKAGES = "libgrpc-java", "libguava-java", "libnetty-java", "libperfmark-java"
@@ -29,18 +25,7 @@ def _grpc_go() -> list[str | Path]:
 
 
 def _grpc_js() -> list[str | Path]:
-    """Update the lock file with ``npm i --package-lock-only --omit-lockfile-registry-resolved``."""
-    with_node = ["env", f"PATH={conda.require_package('nodejs=22')}:{os.environ['PATH']}"]
-    digest = hashlib.sha256((DRIVERS / "package-lock.json").read_bytes()).hexdigest()
-    directory = pypi.CACHE / f"grpc-js-{digest[:12]}"
-    with debian.locked(directory):
-        if not (directory / "finished").exists():
-            for file in DRIVERS.glob("package*.json"):
-                shutil.copy(file, directory)
-            install = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-update-notifier"]
-            subprocess.run([*with_node, *install], cwd=directory, check=True)
-            (directory / "finished").touch()
-    return [*with_node, f"NODE_PATH={directory / 'node_modules'}", "node", DRIVERS / "driver.js"]
+    return npm.command(DRIVERS / "driver.js")
 
 
 def _grpc_java() -> list[str | Path]:
