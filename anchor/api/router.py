@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
-from urllib.parse import unquote_to_bytes
+from urllib.parse import quote, unquote, unquote_to_bytes
 
 from anchor.api.http.responses import method_not_allowed, not_found
-from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, path_form
+from anchor.api.http.target import KEY_PREFIX, KEY_ROUTE, origin_form, parse_query, path_form
 from anchor.api.net.accounting import Tracking
 from anchor.api.net.response_budget import within_budget
 
@@ -23,6 +23,7 @@ Handler = Callable[..., None]
 """Takes Falcon's request and response, and the parameters of the path by name."""
 
 _METHODS = ("GET", "PUT", "POST", "DELETE", "HEAD")  # in the order of the Allow header
+_USER_IN_QUERY = re.compile(rb"/users/-(/tokens|)\?(.*)")  # No user has the name "-".
 
 
 class Route(NamedTuple):
@@ -87,6 +88,10 @@ class RawRouter:
     ) -> tuple[Endpoint, Endpoint, dict[str, Any], str]:
         """Return what Falcon expects: a resource, its responders, the parameters and the path."""
         target = origin_form(req.env["RAW_URI"].encode("latin-1"))
+        if in_query := _USER_IN_QUERY.fullmatch(target):  # Proxies alter a slash in the path.
+            name = parse_query(in_query[2], ("name",)).get("name", b"")
+            target = b"/users/" + quote(name, safe="").encode() + in_query[1]
+            req.path = unquote(target)  # for the audit log
         if (found := self.match(target)) is not None:
             endpoint, parameters = found
             return endpoint, endpoint, parameters, endpoint.path

@@ -220,3 +220,12 @@ def test_a_certificate_of_an_unknown_user_gets_a_hint(app: SecuredApp) -> None:
     assert messages(app.store.admin.events, "refusal") == [
         f"denied the unknown user reports {details}"
     ]
+
+
+def test_a_user_in_the_query_is_audited_by_its_name(app: SecuredApp) -> None:
+    path = "/users/-?name=corp%2F%2Fops"
+    assert app.request("admin", "POST", path, "{}").json["name"] == "corp//ops"
+    assert app.request("reader", "DELETE", path).status_code == 403
+    assert app.request("admin", "DELETE", "/users/-?name=").status_code == 404
+    assert app.request("admin", "DELETE", path).status_code == 200
+    assert messages(app.store.admin.events, "audit")[-1].endswith("DELETE /users/corp//ops: 200")

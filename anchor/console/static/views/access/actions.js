@@ -13,7 +13,12 @@ import { permissionsEditor } from "./editor.js";
 import { NO_PERMISSIONS, difference, phrasesOf } from "./grants.js";
 
 const USER_NAME = /^[\p{L}\p{N}_]/u; // The node checks the rest. This keeps ".." out of a path.
-const userPath = (name) => `/users/${encodeURIComponent(name)}`;
+
+/** A proxy may decode or merge the slashes in a path, so a name with one goes into the query. */
+function userPath(name, rest = "") {
+  const encoded = encodeURIComponent(name);
+  return name.includes("/") ? `/users/-${rest}?name=${encoded}` : `/users/${encoded}${rest}`;
+}
 
 /** The changes of the Access view. Each method opens a dialog, and calls `refresh` afterwards. */
 export class Actions {
@@ -39,7 +44,7 @@ export class Actions {
       if (users.some((user) => user.name === name)) {
         throw new InputError(`the user ${name} already exists; choose another name`);
       }
-      if (withToken.control.checked) created = await this.#post(`${userPath(name)}/tokens`, grant);
+      if (withToken.control.checked) created = await this.#post(userPath(name, "/tokens"), grant);
       else await this.#post(userPath(name), { grant });
     };
     const hint = "A client certificate with this name also logs in as this user.";
@@ -90,7 +95,7 @@ export class Actions {
     let created;
     const action = async () => {
       await this.#get(userPath(name));
-      created = await this.#post(`${userPath(name)}/tokens`, {
+      created = await this.#post(userPath(name, "/tokens"), {
         label: label.value.trim() || undefined,
         ttl: ttl.value.replaceAll(" ", "") || undefined,
       });
