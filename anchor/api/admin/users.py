@@ -23,8 +23,9 @@ from anchor.api.http.body import parse_object
 from anchor.api.http.responses import Problem, bad_request, json_response, not_found, ok, send
 from anchor.api.http.target import parse_duration
 from anchor.api.http.wsgi import read_json_body
-from anchor.replica.errors import UpgradeInProgress
+from anchor.replica.errors import Unauthenticated, UpgradeInProgress
 from anchor.security.access_policy import current_caller
+from anchor.security.issuers import is_jwt
 from anchor.security.names import NAME_RULE, is_valid_name
 from anchor.security.permissions import (
     NO_PERMISSIONS,
@@ -239,12 +240,19 @@ def _describe_user(accounts: Accounts, name: str) -> dict[str, object]:
 
 def describe_caller(authorizer: Authorizer, _req: falcon.Request, resp: falcon.Response) -> None:
     """Describe the caller. Invalid credentials get 401, but missing ones do not."""
-    name, grants = _identify(authorizer)
+    # This tells the console, which has sent no token, that a proxy has added one.
+    jwt_field = {"jwt": True} if is_jwt(current_caller.get().token or b"") else {}
+    try:
+        name, grants = _identify(authorizer)
+    except Unauthenticated as error:
+        error.details = {**error.details, **jwt_field}
+        raise
     content = {
         "secure": authorizer.access.policy.is_secure,
         "login_required": not authorizer.access.is_permissive_cluster,
         "user": name or None,
         "permissions": None if grants is None else describe_permissions(grants),
+        **jwt_field,
     }
     send(json_response(content), resp)
 

@@ -351,6 +351,7 @@ SCHEMAS = {
             "lines_done?": count("For an import: the lines that were certainly applied."),
             "lines_unknown?": count("For an import: the next lines, which may have been applied."),
             "no_users?": flag("For `unauthenticated`: the cluster has no users yet."),
+            "jwt?": flag("For `unauthenticated` from `/whoami`: the rejected token is a JWT."),
             "before_cluster?": flag("For `compacted`: the cluster is younger than the time."),
             **optional(HISTORY_RANGE),
         },

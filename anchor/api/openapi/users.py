@@ -25,7 +25,13 @@ from anchor.security.tokens import MAX_LABEL_LENGTH, MAX_TTL_DAYS
 from anchor.security.users import TOKEN_ID_DIGITS
 
 _NAME = parameter(
-    "path", "name", text(f"The user, percent-encoded; {NAME_RULE}."), "ann@example.com"
+    "path",
+    "name",
+    text(
+        f"The user, percent-encoded; {NAME_RULE}. A proxy may alter a slash in the path, so the "
+        "name may be in the query instead, as in `/users/-?name=corp/ops`."
+    ),
+    "ann@example.com",
 )
 _TOKEN_ID = text("The token's public id.", pattern=f"^[0-9a-f]{{{TOKEN_ID_DIGITS},64}}$")
 _TOKEN_FIELDS = {
@@ -185,6 +191,7 @@ SCHEMAS = {
             "login_required": flag("Whether clients without credentials are denied."),
             "user": nullable(text()),
             "permissions": nullable(ref("Permissions")),
+            "jwt?": flag("Present if the request's token is a JWT."),
         },
         "A caller, with the permissions of its roles included.",
     ),

@@ -4,7 +4,7 @@ import { field } from "./components/controls.js";
 import { InputError, dialog, showDialogsOf } from "./components/dialog.js";
 import { loadingState } from "./components/states.js";
 import { banner } from "./frame/banner.js";
-import { loginFailure, loginPage, tokenInput } from "./frame/login.js";
+import { loginFailure, loginPage, proxyLoginPage, tokenInput } from "./frame/login.js";
 import { Router } from "./frame/router.js";
 import { Session } from "./frame/session.js";
 import { listenForShortcuts, showShortcuts } from "./frame/shortcuts.js";
@@ -18,7 +18,7 @@ update();
 
 /** Redraw the page. It is replaced whenever the user or its permissions change. */
 function update() {
-  const identity = JSON.stringify(session.user);
+  const identity = JSON.stringify({ user: session.user, isProxyLogin: session.isProxyLogin });
   if (!page || page.identity !== identity) {
     page?.controller.abort();
     showDialogsOf(session.user);
@@ -38,6 +38,10 @@ function openWaiting() {
 function openLogin() {
   document.title = "Log in · anchor";
   document.getElementById("toasts").replaceChildren();
+  if (session.isProxyLogin) {
+    app.replaceChildren();
+    return () => patch(app, proxyLoginPage(session));
+  }
   app.replaceChildren(loginPage(session));
   app.querySelector("input[autofocus]").focus();
   return () => {};

@@ -10,6 +10,7 @@ from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import ROLE, USER, User, encode_role
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.users import as_plain_node
+from tests.security.issuers import FakeIssuer
 
 EVERYTHING = {"read": [{"prefix": ""}], "write": [{"prefix": ""}]}
 EVERYTHING |= {"state": True, "compact": True, "admin": True}
@@ -57,3 +58,10 @@ def test_a_token_that_this_node_has_not_applied_yet_is_accepted(store):
 
     app.store.before = catch_up
     assert whoami(app, "new")["user"] == "new"
+
+
+def test_a_jwt_is_reported_even_if_it_is_rejected(store):
+    app = SecuredApp(store)
+    rejection = whoami(app, FakeIssuer().token())
+    assert (rejection["code"], rejection["jwt"]) == ("unauthenticated", True)
+    assert "jwt" not in whoami(app, "wrong")

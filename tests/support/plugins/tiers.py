@@ -39,6 +39,7 @@ PATHS = {  # the longest path that matches decides
     "tests/console": EXTENDED,
     "tests/console/keys/test_drafts.py": SYSTEM,
     "tests/console/keys/test_review.py": SYSTEM,
+    "tests/console/people/test_story.py": SYSTEM,
     "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,
     "tests/console/test_shared_rules.py": SYSTEM,

@@ -13,6 +13,7 @@ import pytest
 
 from tests.backup.locations.keys import age_program
 from tests.console import chromium
+from tests.console.people import programs as login_programs
 from tests.etcd import servers
 from tests.etcd.clients.programs import go_program
 from tests.etcd.control_plane import kubeadm
@@ -38,6 +39,8 @@ STEPS = {
     "age": age_program,
     "Rust's etcd client": partial(pypi.environment, "tonic"),
     "Chromium": chromium.unpack,
+    "oauth2-proxy": login_programs.proxy_directory,
+    "oidc-provider": login_programs.provider_command,
     "etcd's Go client": go_program,
 }
 

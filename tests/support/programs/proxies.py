@@ -46,7 +46,7 @@ def is_listening(port):
 
 
 @contextmanager
-def _running(command, port, **options):
+def running_server(command, port, **options):
     with subprocess.Popen(command, **options) as proxy:
         try:
             eventually("the proxy listens", lambda: is_listening(port))
@@ -71,14 +71,16 @@ def running_nginx(directory, port, servers):
     """Yield the URL of an nginx whose ``http`` block has this content."""
     program = nginx_program()
     (directory / f"nginx-{port}.conf").write_text(NGINX % servers)
-    return _running([program, "-p", directory, "-c", f"nginx-{port}.conf", "-e", "stderr"], port)
+    return running_server(
+        [program, "-p", directory, "-c", f"nginx-{port}.conf", "-e", "stderr"], port
+    )
 
 
 def running_haproxy(directory, port, configuration):
     program, libraries = haproxy_program()
     file = directory / f"haproxy-{port}.cfg"
     file.write_text(configuration)
-    return _running([program, "-db", "-f", file], port, env=libraries)
+    return running_server([program, "-db", "-f", file], port, env=libraries)
 
 
 def haproxy_3_command():
@@ -92,7 +94,7 @@ def haproxy_3_command():
 def running_haproxy_3(directory, port, configuration):
     file = directory / f"haproxy-{port}.cfg"
     file.write_text(configuration)
-    return _running([*haproxy_3_command(), "-db", "-f", file], port)
+    return running_server([*haproxy_3_command(), "-db", "-f", file], port)
 
 
 def plain_nginx(directory, node, location="/", settings=""):

@@ -1,4 +1,4 @@
-// The form that asks for a token, or for a user and a password.
+// The form that asks for a token, or for a user and a password, and its substitute behind a proxy.
 
 import { button, field, input } from "../components/controls.js";
 import { command, notice } from "../components/display.js";
@@ -52,4 +52,17 @@ export function loginPage(session) {
     command("anchor.pyz token new NAME --state --read app/"),
   );
   return h("main.login", brand(), form, help);
+}
+
+/** Return the page for a rejected login through a proxy, which would overwrite any other token. */
+export function proxyLoginPage({ logoutReason }) {
+  const signOut = h("a", { href: "/oauth2/sign_out" }, "sign out of oauth2-proxy");
+  const card = h(
+    ".card.stack",
+    h("h1", "No access"),
+    notice("bad", logoutReason),
+    h("p.muted", "If reloading does not help, ", signOut, " to get a new token."),
+    button("Reload", { kind: "primary", onclick: () => location.reload() }),
+  );
+  return h("main.login", brand(), card);
 }

@@ -1,6 +1,7 @@
 // Tracks who is logged in and whether the node responds, by asking it every two seconds.
 //
 // The token is kept in sessionStorage, so it survives a reload but belongs to this tab only.
+// Behind a proxy such as oauth2-proxy the tab has no token: the proxy adds a JWT to each request.
 
 import { ApiError, apiEvents, getJson, requestJson, setToken } from "../lib/api.js";
 import { poll } from "../lib/schedule.js";
@@ -22,6 +23,8 @@ export class Session {
   /** Why the user was logged out, or an empty string. */
   logoutReason = "";
   hasToken = false;
+  /** Whether the node has received a JWT that this tab did not send. */
+  isProxyLogin = false;
 
   #onChange;
   #checks;
@@ -75,7 +78,9 @@ export class Session {
     const options = { signal, timeoutMs: TIMEOUT_MS };
     this.#isChecking = true;
     try {
-      const user = userFrom(await getJson("/whoami", options));
+      const identity = await getJson("/whoami", options);
+      const user = userFrom(identity);
+      this.isProxyLogin = Boolean(identity.jwt) && !this.hasToken;
       this.members = user && (await getJson("/members", options));
       this.user = user;
     } finally {
@@ -92,6 +97,10 @@ export class Session {
       return;
     }
     if (error.status === 401) this.user = null;
+    if (error.problem.jwt) this.isProxyLogin = true;
+    if (error.status === 401 && this.isProxyLogin) {
+      this.logoutReason = error.problem.detail ?? "Your login has ended."; // The proxy gives none.
+    }
     this.#onChange();
   }
 }

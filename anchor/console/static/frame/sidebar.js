@@ -49,5 +49,5 @@ function userLine(session, showLogin) {
     })
     : button("Log in", { small: true, onclick: showLogin });
   const label = h("span.truncate.spacer", { title: name }, name ?? "Anonymous");
-  return h(".sidebar-line", icon("user"), label, action);
+  return h(".sidebar-line", icon("user"), label, !session.isProxyLogin && action);
 }

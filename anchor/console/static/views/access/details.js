@@ -88,7 +88,7 @@ function tokensCard(user, tokenId, actions) {
   const empty = emptyState({
     icon: "key",
     title: "No tokens",
-    text: "This user can log in only with a client certificate or an etcd password.",
+    text: "This user can log in only with an issuer's token, a certificate or an etcd password.",
   });
   return card(
     { title: "Tokens", actions: create, flush: true },

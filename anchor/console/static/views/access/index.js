@@ -1,8 +1,10 @@
-// The Access view: the list of users beside the user that the parameter `user` selects.
+// The Access view: the list of users beside the user that the parameter `user` selects, and
+// the issuers.
 
 import { button, searchInput } from "../../components/controls.js";
 import { badge, card, command } from "../../components/display.js";
 import { emptyState, live } from "../../components/states.js";
+import { table } from "../../components/table.js";
 import { currentTokenId, getJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatCount, plural } from "../../lib/format.js";
@@ -25,9 +27,10 @@ export function mount(root, ctx) {
   const { refresh, redraw } = live(container, {
     load: async (signal) => ({
       ...(await getJson("/users", { signal })),
+      issuers: await loadIssuers(signal),
       tokenId: await currentTokenId(),
     }),
-    render: (data) => page(data, ctx, actions, search),
+    render: (data) => [page(data, ctx, actions, search), issuersCard(data.issuers)],
     intervalMs: INTERVAL_MS,
     signal: ctx.signal,
   });
@@ -51,8 +54,33 @@ export function mount(root, ctx) {
   root.append(container);
 }
 
+async function loadIssuers(signal) {
+  try {
+    return (await getJson("/issuers", { signal })).issuers;
+  } catch (error) {
+    if (error.status === 404) return []; // A proxy has chosen a node of 0.9.0 or older.
+    throw error;
+  }
+}
+
+function issuersCard(issuers) {
+  const columns = [
+    { label: "Name", cell: ({ name }) => name },
+    { label: "URL", cell: ({ url }) => h("span.wrap", url), grow: true },
+    { label: "Audiences", cell: ({ audiences }) => audiences.join(", ") },
+    { label: "Name claim", cell: (issuer) => issuer.name_claim },
+  ];
+  const subtitle = "Their tokens have the permissions of ISSUER:NAME and ISSUER/GROUP";
+  return issuers.length > 0 && card(
+    { title: "Issuers", subtitle, flush: true },
+    table({ label: "Issuers", columns, rows: issuers }),
+  );
+}
+
 function page({ users, tokenId }, ctx, actions, search) {
-  const selected = ctx.params.get("user") ?? ctx.user.name;
+  // An administrator may have only the permissions of a group, and so be no user in the list.
+  const own = users.find(({ name }) => name === ctx.user.name);
+  const selected = ctx.params.get("user") ?? (own ?? users[0])?.name;
   const user = users.find(({ name }) => name === selected);
   const missing = emptyState({ icon: "user", title: "There is no such user" });
   const back = h("a.access-back", { href: href("access") }, "‹ All users");
