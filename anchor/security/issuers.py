@@ -23,7 +23,7 @@ ISSUER_NAME_RULE = (
     "an issuer's name has up to 32 letters, digits, - and _, and starts with a letter"
 )
 
-_JWT = re.compile(rb"[\w=-]++\.[\w=-]++\.[\w=-]*+")  # No other token has this form.
+_JWT = re.compile(rb"e[wy][\w=-]++\.[\w=-]++\.[\w=-]*+")  # The header starts with "{".
 _CERTIFICATE = re.compile(
     r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\r\n\t ]+-----END CERTIFICATE-----"
 )

@@ -27,6 +27,8 @@ _ALGORITHMS = {
     "EdDSA",
     *(kind + bits for kind in ("RS", "PS", "ES") for bits in ("256", "384", "512")),
 }
+_ALGORITHM_NAMES = "RS*, PS*, ES* and EdDSA"
+_TYPES = {"jwt", "at+jwt", "id_token+jwt"}
 _PUBLIC_MEMBERS = "kty", "kid", "alg", "crv", "n", "e", "x", "y"
 _RSA_BITS = range(2048, 8193)
 _DECODING_ERRORS = jwt.PyJWTError, OverflowError, RecursionError, TypeError, ValueError
@@ -100,9 +102,9 @@ def verify(token: bytes, accounts: Accounts) -> Claims | Rejection:
 
 def _header_problem(header: dict[str, Any]) -> str:
     if str(header.get("alg")) not in _ALGORITHMS:
-        return f"the token's algorithm {_shown(header.get('alg'))} is not RSA, ECDSA or Ed25519"
+        return f"the token's algorithm {_shown(header.get('alg'))} is not one of {_ALGORITHM_NAMES}"
     kind = str(header.get("typ", "")).lower().removeprefix("application/")
-    if kind.endswith("+jwt") and kind != "at+jwt":  # §3.11: a logout token has the same claims
+    if kind.endswith("jwt") and kind not in _TYPES:  # §3.11: a logout token has the same claims
         return f"the token's type {_shown(kind)} is that of neither an ID nor an access token"
     return ""
 
@@ -135,6 +137,8 @@ def _claims(issuer: Issuer, key: Key, claims: dict[str, Any]) -> Claims:
     issued, expires, name = int(claims["iat"]), int(claims["exp"]), claims[issuer.name_claim]
     if expires - issued > MAX_LIFETIME_HOURS * 3600:
         raise _ClaimError(f"has a lifetime of over {MAX_LIFETIME_HOURS} hours; get a shorter one")
+    if "events" in claims:  # §3.12: a logout token need not have a type (RFC 8417)
+        raise _ClaimError("has the claim events, so it is neither an ID nor an access token")
     user = f"{issuer.name}:{name}"
     if not (isinstance(name, str) and name and claims["sub"] and is_valid_name(user)):
         raise _ClaimError(f"has an invalid name in the claim {issuer.name_claim}: {NAME_RULE}")

@@ -83,6 +83,7 @@ def test_a_valid_token_has_the_permissions_of_its_user(algorithm):
         ({"exp": float("inf")}, "is malformed"),
         ({"exp": float("nan")}, "is malformed"),
         ({"exp": -(10**30)}, "expired at 1970"),
+        ({"events": {"logout": {}}}, "neither an ID nor an access token"),
         ({"sub": 7}, "is malformed"),
         ({"sub": ""}, "invalid name in the claim sub"),
         ({"sub": "ann "}, "invalid name"),
@@ -138,7 +139,7 @@ def test_a_token_without_an_asymmetric_algorithm_is_rejected(algorithm):
     signed = f"{segment({'alg': algorithm, 'kid': 'k1'})}.{issuer.token().split('.')[1]}"
     for signature in b"", base64url_encode(hmac.digest(secret, signed.encode(), hashlib.sha256)):
         reason = rejection(trusting(issuer.record()), f"{signed}.{signature.decode()}")
-        assert "is not RSA, ECDSA or Ed25519" in reason
+        assert "is not one of RS*" in reason
 
 
 def test_a_key_allows_only_one_algorithm():
@@ -160,6 +161,7 @@ def test_keys_and_urls_in_the_header_are_ignored(access):
     [
         ({"typ": "logout+jwt"}, "neither an ID nor an access token"),  # §3.11
         ({"typ": "application/SecEvent+JWT"}, "neither an ID nor an access token"),
+        ({"typ": "vc+sd-jwt"}, "neither an ID nor an access token"),
         ({"crit": ["future"], "future": 1}, "malformed"),
         ({"typ": "at+jwt"}, ""),
         ({"kid": None}, ""),

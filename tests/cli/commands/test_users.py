@@ -10,6 +10,7 @@ import pytest
 
 from tests.api.serving import serving
 from tests.cli.processes import run
+from tests.security.issuers import FakeIssuer
 from tests.security.pki import create_pki
 
 if TYPE_CHECKING:
@@ -128,3 +129,25 @@ def test_revoke_prefers_the_literal_prefix_and_says_what_remains(anchor):
     assert anchor("user", "show", "cy").stdout == b"MAY   WHAT\nread  app/*\n"
     assert anchor("user", "revoke", "cy", "--read", "app/*").stderr == b""
     assert anchor("user", "revoke", "cy", "--read", "app/*").returncode == 1
+
+
+def test_an_issuer_is_added_used_and_removed(anchor, tmp_path):
+    issuer = FakeIssuer()
+    (keys := tmp_path / "keys.json").write_text(json.dumps(issuer.key_set))
+    added = anchor("issuer", "add", "corp", issuer.url, "--audience=anchor", f"--keys={keys}")
+    assert added.returncode == 0, added.stderr
+    assert issuer.url.encode() in anchor("issuer", "list").stdout
+    anchor("user", "grant", "corp/ops", "--write=ops/")
+    ann, bob = (issuer.token(sub=name, groups=["ops"]) for name in ("Ann", "bob"))
+
+    removed = anchor("user", "remove", "corp:ann")
+    assert (removed.returncode, removed.stdout) == (0, b"OK\n")
+    assert b"only if it is spelled exactly" in removed.stderr
+    assert anchor("put", "ops/k", "v", token=ann).returncode == 0
+    anchor("user", "grant", "corp:Ann", "--state")
+    assert anchor("user", "remove", "corp:Ann").stderr == b""
+    assert b"corp:Ann was removed" in anchor("put", "ops/k", "v", token=ann).stderr
+
+    assert anchor("put", "ops/k", "v", token=bob).returncode == 0
+    assert anchor("issuer", "remove", "corp").returncode == 0
+    assert anchor("put", "ops/k", "v", token=bob).returncode == 1

@@ -130,8 +130,15 @@ def show(client: Client, plan: RunSubcommand) -> int:
 
 
 def remove(client: Client, plan: RunSubcommand) -> int:
-    """Delete a user and its tokens."""
-    client.administer("DELETE", _user_path(plan.operands[0]))
+    """Delete a user and its tokens. An issuer's user needs no record, so a typo succeeds too."""
+    (name,) = plan.operands
+    may_be_unknown = ":" in name and not _find_user(client, _user_path(name))
+    client.administer("DELETE", _user_path(name))
+    if may_be_unknown:
+        print_error(
+            f"warning: {printable(name)} had no permissions of its own, so nothing shows that the "
+            "name is right; its tokens are revoked only if it is spelled exactly as in 'log'"
+        )
     return print_ok()
 
 
@@ -178,14 +185,19 @@ def _warn_about_wildcards(grants: Mapping[str, Any]) -> None:
                 )
 
 
-def _revoke(client: Client, path: str, grants: Mapping[str, Any]) -> None:
-    """Revoke permissions, each spelled as it was granted or else as ``user list`` prints it."""
+def _find_user(client: Client, path: str) -> dict[str, Any]:
+    """Return a user's description, which is empty if there is no such user."""
     try:
-        user = client.administer("GET", path)
+        return client.administer("GET", path)
     except Refused as error:
         if error.status != 404:
             raise
-        user = {}
+        return {}
+
+
+def _revoke(client: Client, path: str, grants: Mapping[str, Any]) -> None:
+    """Revoke permissions, each spelled as it was granted or else as ``user list`` prints it."""
+    user = _find_user(client, path)
     revoked, warnings = dict(grants), []
     for action in grants.keys() & _ACTIONS:
         held = user.get(action, [])
@@ -294,7 +306,8 @@ SUBCOMMANDS = {
     ),
     "user remove": _subcommand(
         remove, (1, 1),
-        "Also revokes the user's certificates. To revoke only one token, use 'token revoke'.",
+        "Also revokes the certificates and JWTs that were issued for the user until now. To revoke "
+        "only one stored token, use 'token revoke'.",
         examples=("anchor.pyz user remove billing",), page="users",
     ),
 }  # fmt: skip
