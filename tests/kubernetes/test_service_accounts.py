@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import shutil
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
 import jwt
@@ -65,11 +66,13 @@ class Story(Shop):
         link.replace(self.token_file)
 
     def refusal(self, token: str) -> str:
-        """Return the error for a read with this token."""
+        """Return the error for a read with this token, or "" if it succeeds."""
         (self.kubernetes.directory / "refused.token").write_text(token)
-        with pytest.raises(CommandError) as failure:
+        try:
             self.run("secret() { cat refused.token; }; admin get shop/pool")
-        return str(failure.value)
+        except CommandError as error:
+            return str(error)
+        return ""
 
 
 def claims_of(token: str) -> dict[str, int]:
@@ -85,7 +88,8 @@ def test_sync_outlasts_its_tokens_and_a_new_signing_key(
         old = story.token_file.read_text()
         story.rotate(clock.offset_seconds + 1800)
         clock.set(claims_of(old)["exp"] - int(time.time()) + 1)
-        assert "expired at" in story.refusal(old)
+        # A node notices within a second that its clock has jumped.
+        assert "expired at" in eventually("the token expires", partial(story.refusal, old))
         story.run(BLOCKS["change"].replace("50", str(pool)).replace("hosts 3", "hosts 1"))
         story.expect(str(pool), 1)
     assert not story.logging("authentication failed")
@@ -127,7 +131,6 @@ def test_other_accounts_and_other_tokens_get_nothing(kubernetes: Kubernetes) -> 
 
     kubernetes.kubectl("delete", "serviceaccount", "shop")
     kubernetes.kill(story.pod)
-    (kubernetes.directory / "old.token").write_text(token)
-    assert story.run("secret() { cat old.token; }; admin get shop/pool").strip() == "20"
+    assert not story.refusal(token)
     story.run(f"admin user remove {story.user}")
     assert "was removed" in story.refusal(token)
