@@ -78,7 +78,6 @@ def test_every_document_with_client_commands_has_a_test():
     assert with_clients - set(TESTED) == {
         "kubernetes",  # only sets up new clusters; see tests/kubernetes, tests/etcd/control_plane
         "login-ci",  # needs an issuer; see tests/cluster/security/test_ci_login.py
-        "login-pods",  # needs Kubernetes; see tests/kubernetes/test_service_accounts.py
         "login-people",  # needs a provider and oauth2-proxy; see tests/console/people
         "pods",  # needs Kubernetes; see tests/kubernetes/test_applications.py
         "production",  # sets up a new cluster; see tests/packaging/test_production.py
