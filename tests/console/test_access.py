@@ -2,18 +2,13 @@
 
 import json
 import re
-from urllib.parse import quote
 
 from playwright.sync_api import expect
 
 from tests.cluster.harness.secure import new_token, request_as
+from tests.console.access import dialog, fill_rule, take_token, user_on
 from tests.console.clusters import cluster_with_tokens
 from tests.console.tabs import MARKUP, assert_fits
-
-
-def user_on(node, name):
-    status, _, body = node.request("GET", f"/users/{quote(name, safe='')}")
-    return json.loads(body) if status == 200 else None
 
 
 def change(node, name, **fields):
@@ -22,29 +17,6 @@ def change(node, name, **fields):
 
 def click(scope, name):
     scope.get_by_role("button", name=name, exact=True).click()
-
-
-def dialog(page, title):
-    return page.get_by_role("dialog", name=title)
-
-
-def fill_rule(form, kind, name, *, read=True, write=False):
-    rule = form.get_by_role("group", name="Rule", exact=True).last
-    rule.get_by_label("Kind of rule").select_option(label=kind)
-    if name:
-        rule.get_by_label("Key or prefix").fill(name)
-    rule.get_by_label("Read").set_checked(read)
-    rule.get_by_label("Write").set_checked(write)
-
-
-def take_token(page, name):
-    shown = dialog(page, f"Token for {name}")
-    token = shown.locator(".command code").inner_text()
-    page.keyboard.press("Escape")
-    expect(page.locator("dialog")).to_have_count(0)
-    stored = page.evaluate("JSON.stringify([localStorage, sessionStorage])")
-    assert token not in page.content() + page.url + stored
-    return token
 
 
 def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, secure_cluster):

@@ -3,9 +3,9 @@
 import pytest
 from playwright.sync_api import expect
 
+from tests.console.access import fill_rule, take_token, user_on
 from tests.console.keys.store import press, send, submit
 from tests.console.tabs import origin
-from tests.console.test_access import fill_rule, take_token, user_on
 
 
 @pytest.fixture
