@@ -7,12 +7,12 @@ or forces a membership change.
 
 from __future__ import annotations
 
-import ipaddress
 import shlex
 from itertools import count
 from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
+from anchor.conventions.addresses import is_ip_address
 from anchor.diagnostics.findings import Fix
 from anchor.settings import HTTP_PORT_OFFSET, LOCK_FILE, is_wildcard, split_address
 from anchor.system.listening import is_loopback
@@ -54,14 +54,6 @@ def with_flags(command: str, options: Options) -> str:
         separator = "=" if isinstance(value, str) and value.startswith("-") else " "
         words.append(f"--{name}" if value is True else f"--{name}{separator}{word(value)}")
     return " ".join(words)
-
-
-def _is_ip_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 class Process:
@@ -118,7 +110,7 @@ class Process:
             options["http-port"] = str(split_address(member["http_address"])[1])
         if is_wildcard(options.get("host", "")):
             options["advertise"] = host
-        elif not (is_loopback(host) or _is_ip_address(host)):
+        elif not (is_loopback(host) or is_ip_address(host)):
             # On its own host, a name may resolve to 127.0.1.1, and 0.0.0.0 could expose the node.
             options |= {"host": Variable("LISTEN_ADDRESS"), "advertise": host}
         elif "host" in options or not is_loopback(host):

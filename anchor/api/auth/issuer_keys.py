@@ -145,7 +145,7 @@ class IssuerKeys:
         return {"failures": failures}
 
     def _track(self, accounts: Accounts) -> None:
-        """Start anew with each issuer whose settings have changed, and drop the removed ones."""
+        """Reset each issuer whose settings have changed, and drop the removed ones."""
         known, self._fetches = self._fetches, {}
         for name, issuer in accounts.issuers.items():
             if not issuer.pinned_keys:

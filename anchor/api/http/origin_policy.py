@@ -23,12 +23,12 @@ browser is therefore told to treat each of them as inert data, whatever it conta
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from typing import TYPE_CHECKING
 
 from anchor.api.http.responses import Problem, Response, send
 from anchor.api.http.wsgi import CONDITION_HEADER_NAMES
+from anchor.conventions.addresses import is_ip_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -97,7 +97,7 @@ class OriginPolicy:
             return
         host = environ.get("HTTP_HOST", "").lower()
         name = _host_name(host)
-        if not (_is_ip_address(name) or self._is_known_host(name)):
+        if not (is_ip_address(name.strip("[]")) or self._is_known_host(name)):
             is_secure = environ.get("HTTP_X_FORWARDED_PROTO") == "https"  # only for the hint
             scheme = "https" if is_secure else req.scheme
             raise _forbidden(
@@ -155,11 +155,3 @@ def _forbidden(detail: str) -> Problem:
 def _host_name(address: str) -> str:
     """Return the host name in ``host:port`` or in an origin."""
     return re.sub(r":[0-9]*$", "", address.rpartition("://")[2]).removesuffix(".").lower()
-
-
-def _is_ip_address(name: str) -> bool:
-    try:
-        ipaddress.ip_address(name.strip("[]"))
-    except ValueError:
-        return False
-    return True
