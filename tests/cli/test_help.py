@@ -28,6 +28,7 @@ def plan(line):
 def test_help_starts_with_examples_that_parse(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "team.txt").write_text(new_key_pair()[1])  # The parser reads --recipients-file.
+    (tmp_path / "keys.json").write_text('{"keys": []}')  # and --keys
     start = plan(f"{name} --help").text.partition("\n\n")[0]
     heading, *examples = start.replace("\\\n", "").splitlines()
     assert heading in {"Example", "Examples"}

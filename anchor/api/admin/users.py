@@ -25,7 +25,6 @@ from anchor.api.http.target import parse_duration
 from anchor.api.http.wsgi import read_json_body
 from anchor.replica.errors import Unauthenticated, UpgradeInProgress
 from anchor.security.access_policy import current_caller
-from anchor.security.issuers import is_jwt
 from anchor.security.names import NAME_RULE, is_valid_name
 from anchor.security.permissions import (
     NO_PERMISSIONS,
@@ -241,7 +240,8 @@ def _describe_user(accounts: Accounts, name: str) -> dict[str, object]:
 def describe_caller(authorizer: Authorizer, _req: falcon.Request, resp: falcon.Response) -> None:
     """Describe the caller. Invalid credentials get 401, but missing ones do not."""
     # This tells the console, which has sent no token, that a proxy has added one.
-    jwt_field = {"jwt": True} if is_jwt(current_caller.get().token or b"") else {}
+    caller = current_caller.get()
+    jwt_field = {"jwt": True} if caller.claims or caller.rejection else {}
     try:
         name, grants = _identify(authorizer)
     except Unauthenticated as error:

@@ -191,7 +191,7 @@ SCHEMAS = {
             "login_required": flag("Whether clients without credentials are denied."),
             "user": nullable(text()),
             "permissions": nullable(ref("Permissions")),
-            "jwt?": flag("Present if the request's token is a JWT."),
+            "jwt?": flag("Present if the request's token is the JWT of an issuer."),
         },
         "A caller, with the permissions of its roles included.",
     ),

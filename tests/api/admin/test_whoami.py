@@ -62,6 +62,8 @@ def test_a_token_that_this_node_has_not_applied_yet_is_accepted(store):
 
 def test_a_jwt_is_reported_even_if_it_is_rejected(store):
     app = SecuredApp(store)
+    assert "jwt" not in whoami(app, FakeIssuer().token())  # The console then shows its form.
+    app.set_access(*FakeIssuer().record())
     rejection = whoami(app, FakeIssuer().token())
     assert (rejection["code"], rejection["jwt"]) == ("unauthenticated", True)
     assert "jwt" not in whoami(app, "wrong")

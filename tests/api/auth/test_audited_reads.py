@@ -42,7 +42,8 @@ OTHER_ROUTES = {
     "/livez/{name}", "/readyz/{name}", "/health", "/version", "/status", "/events", "/cluster",
     "/slow", "/top", "/du", "/bench", "/whoami", "/users", "/users/{name}", "/openapi.json",
     "/users/{name}/tokens", "/tokens/{token_id}", "/ui", "/ui/", "/ui/{path:path}",
-    "/v2/{path:path}", "/v3/{call:path}", "/v3beta/{call:path}", "/txn",
+    "/v2/{path:path}", "/v3/{call:path}", "/v3beta/{call:path}", "/txn", "/issuers",
+    "/issuers/{name}",
 }  # fmt: skip
 """The routes that return no values, or only if the request's body asks for them."""
 
