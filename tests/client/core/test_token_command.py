@@ -13,7 +13,6 @@ from anchor.client.core import token_command
 from anchor.client.core.credentials import find_credentials
 from anchor.client.core.token_command import PAUSE_SECONDS, TokenCommand, run_command
 from anchor.security import names
-from tests.security.issuers import FakeIssuer
 
 pytestmark = pytest.mark.system
 
@@ -62,7 +61,7 @@ def test_prompt_rejection_of_a_replacement_is_final(now):
 
 
 def test_jwt_is_replaced_before_it_expires(monkeypatch, tmp_path):
-    cached = FakeIssuer().token(exp=1000)
+    cached = "e30.eyJleHAiOjEwMDB9.c2ln"  # Its claims are {"exp":1000}.
     command = TokenCommand(f"echo >> runs; echo {cached}")
     monkeypatch.setattr(token_command.time, "time", lambda: 900)
     token = connect(command)
