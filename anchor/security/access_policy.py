@@ -21,6 +21,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from weakref import WeakSet
 
+from anchor.conventions.bounded_cache import BoundedCache
 from anchor.security.issuers import Claims, Rejection, is_jwt
 from anchor.security.permissions import ALL_PERMISSIONS, Permissions
 from anchor.security.users import Accounts, hash_token, token_id
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 # Thousands of pods each have their own JWT, and verifying one again takes 0.3 ms.
 _MAX_CACHED_BYTES = 16 << 20
-_CALLER_BYTES = 2000  # without its token
+_CALLER_BYTES = 1500  # without its token and the cache's entry
 _MAX_SHOWN_GROUPS = 5
 
 
@@ -214,8 +215,9 @@ class AccessPolicy:
         self._is_other_member = is_other_member  # whether an id belongs to another current member
         self._accounts = Accounts(-1)
         self.open_version = -1  # the last version of the records that left this node open
-        self._callers: dict[tuple[bytes | None, CertificateUser | None], Caller] = {}
-        self._cached_bytes = 0
+        self._callers: BoundedCache[tuple[bytes | None, CertificateUser | None], Caller] = (
+            BoundedCache(_MAX_CACHED_BYTES)
+        )
         # Called with an issuer's name if a JWT has a key that it lacks. It may wait for new keys.
         self.on_unknown_key: Callable[[str], None] = lambda _issuer: None
         # The callers whose tokens will expire. An expiry does not change the records' version.
@@ -264,13 +266,10 @@ class AccessPolicy:
         self.refresh(caller)
         if caller.permissions is None:
             self._callers.pop(credentials, None)
-        else:
-            if self._cached_bytes >= _MAX_CACHED_BYTES:
-                self._callers.clear()
-                self._cached_bytes = 0
-            if credentials not in self._callers:  # Its claims take about as much as a JWT.
-                self._cached_bytes += _CALLER_BYTES + 2 * len(token or b"")
+        elif credentials in self._callers:
             self._callers[credentials] = caller
+        else:  # Its claims take about as much as a JWT.
+            self._callers.add(credentials, caller, _CALLER_BYTES + 2 * len(token or b""))
         return caller
 
     def refresh_with_new_keys(self, caller: Caller) -> None:

@@ -11,7 +11,6 @@ RFC 8767).
 from __future__ import annotations
 
 import contextlib
-import ipaddress
 import math
 import socket
 import threading
@@ -19,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.client.clock import clock
 from anchor.client.core.fork_safety import detect_fork, reset_after_fork
+from anchor.conventions.addresses import is_ip_address
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -150,20 +150,12 @@ def resolve_host(
             resolution = error
         callback(resolution)
 
-    if _is_address(host):
+    if is_ip_address(host):
         resolve()
         return None
     thread = threading.Thread(target=resolve, daemon=True)
     thread.start()
     return thread
-
-
-def _is_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 async def connect_to_first(
