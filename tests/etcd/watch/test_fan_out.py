@@ -118,6 +118,7 @@ def test_changes_are_batched_only_for_many_watchers(
 ) -> None:
     timers = []
     node.watches._clock = lambda: 1.0
+    node.watches.sweep = lambda: None  # The node calls it in real time, and it ends a pause.
     monkeypatch.setattr(
         node.watches, "_call_later", lambda _seconds, callback: timers.append(callback)
     )
