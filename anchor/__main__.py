@@ -47,6 +47,7 @@ def main() -> int:
 
     exit_code = run.execute(plan, idempotency_key)
     gc_tuning.freeze_and_enable()  # Python would spend 10% of a command on collections at exit.
+    process.skip_native_cleanup(exit_code)
     return exit_code
 
 

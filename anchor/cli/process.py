@@ -1,4 +1,7 @@
-"""Resets inherited process state that could keep a node from starting or stopping."""
+"""Resets inherited process state that could keep a node from starting or stopping.
+
+It also keeps leftover threads from crashing the process as it exits.
+"""
 
 from __future__ import annotations
 
@@ -50,3 +53,27 @@ def clean_environment() -> None:
         os.getcwd()  # noqa: PTH109 - the same call as Gunicorn's
     except OSError:  # the directory was deleted, so only absolute paths can work anyway
         os.chdir("/")
+
+
+def skip_native_cleanup(exit_code: int) -> None:
+    """If threads still run, make the process exit with this code after Python's ``atexit`` hooks.
+
+    Otherwise C's ``exit`` lets OpenSSL free its global state, and a daemon thread that is inside
+    OpenSSL at that moment crashes the process. Such threads may wait for a node, so they cannot be
+    joined.
+    """
+    threading = sys.modules.get("threading")
+    if threading is None or threading.active_count() == 1:
+        return
+    import atexit  # noqa: PLC0415 - most commands have no threads
+
+    def finish() -> None:
+        atexit.unregister(finish)
+        atexit._run_exitfuncs()  # noqa: SLF001 - the hooks that were registered earlier
+        try:
+            sys.stdout.flush()
+            sys.stderr.flush()
+        finally:
+            os._exit(exit_code)
+
+    atexit.register(finish)
