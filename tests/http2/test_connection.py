@@ -272,40 +272,67 @@ def test_connection_must_start_with_the_preface_and_settings(data: bytes) -> Non
     assert raised.value.code == frames.PROTOCOL_ERROR
 
 
-VIOLATIONS = [
-    (frames.FRAME_SIZE_ERROR, frame(SETTINGS, 0, 0, b"12345")),
-    (frames.PROTOCOL_ERROR, frame(SETTINGS, 0, 1)),
-    (frames.FLOW_CONTROL_ERROR, frame(SETTINGS, 0, 0, b"\0\4\xff\xff\xff\xff")),
-    (frames.FRAME_SIZE_ERROR, frame(PING, 0, 0, b"1234567")),
-    (frames.FRAME_SIZE_ERROR, frame(frames.RST_STREAM, 0, 1)),
-    (frames.FRAME_SIZE_ERROR, frame(frames.GOAWAY, 0, 0, bytes(7))),
-    (frames.FRAME_SIZE_ERROR, frame(DATA, 0, 1, bytes(70_000))),
-    (frames.PROTOCOL_ERROR, frame(DATA, 0, 1, b"x")),
-    (frames.STREAM_CLOSED, OPEN + frame(DATA, END_STREAM, 1) * 2),
-    (frames.PROTOCOL_ERROR, frame(frames.PUSH_PROMISE, 0, 1)),
-    (frames.PROTOCOL_ERROR, frame(WINDOW_UPDATE, 0, 0, bytes(4))),
-    (frames.FLOW_CONTROL_ERROR, frame(WINDOW_UPDATE, 0, 0, b"\x7f\xff\xff\xff")),
-    (frames.PROTOCOL_ERROR, frame(CONTINUATION, END_HEADERS, 1)),
-    (frames.PROTOCOL_ERROR, frame(HEADERS, 0, 1) + frame(PING, 0, 0, bytes(8))),
-    (frames.PROTOCOL_ERROR, frame(HEADERS, END_HEADERS, 2)),
-    (frames.PROTOCOL_ERROR, frame(HEADERS, END_HEADERS | frames.PADDED, 1, b"\x05abc")),
-    (frames.COMPRESSION_ERROR, frame(HEADERS, END_HEADERS, 1, b"\xff" * 5)),
-    (frames.COMPRESSION_ERROR, frame(HEADERS, END_HEADERS, 1, b"\x83" * 257)),
-    (frames.ENHANCE_YOUR_CALM, frame(HEADERS, 0, 1) + frame(CONTINUATION, 0, 1) * 99),
-    (frames.ENHANCE_YOUR_CALM, frame(HEADERS, 0, 1) + frame(CONTINUATION, 0, 1, bytes(9000)) * 2),
-    (frames.ENHANCE_YOUR_CALM, frame(HEADERS, END_HEADERS, 1, bytes(17_000))),
-    (frames.FLOW_CONTROL_ERROR, OPEN + frame(DATA, 0, 1, bytes(60_000)) * 2),
-    (
-        frames.FLOW_CONTROL_ERROR,  # of the connection
+VIOLATIONS = {
+    "partial setting": (frames.FRAME_SIZE_ERROR, frame(SETTINGS, 0, 0, b"12345")),
+    "SETTINGS on a stream": (frames.PROTOCOL_ERROR, frame(SETTINGS, 0, 1)),
+    "initial window too large": (
+        frames.FLOW_CONTROL_ERROR,
+        frame(SETTINGS, 0, 0, b"\0\4\xff\xff\xff\xff"),
+    ),
+    "short PING": (frames.FRAME_SIZE_ERROR, frame(PING, 0, 0, b"1234567")),
+    "empty RST_STREAM": (frames.FRAME_SIZE_ERROR, frame(frames.RST_STREAM, 0, 1)),
+    "short GOAWAY": (frames.FRAME_SIZE_ERROR, frame(frames.GOAWAY, 0, 0, bytes(7))),
+    "frame too large": (frames.FRAME_SIZE_ERROR, frame(DATA, 0, 1, bytes(70_000))),
+    "DATA on an idle stream": (frames.PROTOCOL_ERROR, frame(DATA, 0, 1, b"x")),
+    "DATA after END_STREAM": (frames.STREAM_CLOSED, OPEN + frame(DATA, END_STREAM, 1) * 2),
+    "PUSH_PROMISE": (frames.PROTOCOL_ERROR, frame(frames.PUSH_PROMISE, 0, 1)),
+    "window increment of 0": (frames.PROTOCOL_ERROR, frame(WINDOW_UPDATE, 0, 0, bytes(4))),
+    "window overflow": (frames.FLOW_CONTROL_ERROR, frame(WINDOW_UPDATE, 0, 0, b"\x7f\xff\xff\xff")),
+    "CONTINUATION without HEADERS": (frames.PROTOCOL_ERROR, frame(CONTINUATION, END_HEADERS, 1)),
+    "PING within a header block": (
+        frames.PROTOCOL_ERROR,
+        frame(HEADERS, 0, 1) + frame(PING, 0, 0, bytes(8)),
+    ),
+    "even stream ID": (frames.PROTOCOL_ERROR, frame(HEADERS, END_HEADERS, 2)),
+    "padding longer than the frame": (
+        frames.PROTOCOL_ERROR,
+        frame(HEADERS, END_HEADERS | frames.PADDED, 1, b"\x05abc"),
+    ),
+    "invalid HPACK integer": (
+        frames.COMPRESSION_ERROR,
+        frame(HEADERS, END_HEADERS, 1, b"\xff" * 5),
+    ),
+    "too many header fields": (
+        frames.COMPRESSION_ERROR,
+        frame(HEADERS, END_HEADERS, 1, b"\x83" * 257),
+    ),
+    "too many CONTINUATION frames": (
+        frames.ENHANCE_YOUR_CALM,
+        frame(HEADERS, 0, 1) + frame(CONTINUATION, 0, 1) * 99,
+    ),
+    "continued header block too large": (
+        frames.ENHANCE_YOUR_CALM,
+        frame(HEADERS, 0, 1) + frame(CONTINUATION, 0, 1, bytes(9000)) * 2,
+    ),
+    "header block too large": (
+        frames.ENHANCE_YOUR_CALM,
+        frame(HEADERS, END_HEADERS, 1, bytes(17_000)),
+    ),
+    "stream window exceeded": (
+        frames.FLOW_CONTROL_ERROR,
+        OPEN + frame(DATA, 0, 1, bytes(60_000)) * 2,
+    ),
+    "connection window exceeded": (
+        frames.FLOW_CONTROL_ERROR,
         b"".join(
             frame(HEADERS, END_HEADERS, stream_id) + frame(DATA, 0, stream_id, bytes(60_000))
             for stream_id in range(1, 41, 2)
         ),
     ),
-]
+}
 
 
-@pytest.mark.parametrize(("code", "data"), VIOLATIONS, ids=map(str, range(len(VIOLATIONS))))
+@pytest.mark.parametrize(("code", "data"), VIOLATIONS.values(), ids=list(VIOLATIONS))
 def test_violation_is_a_connection_error_with_the_rfcs_code(code: int, data: bytes) -> None:
     with pytest.raises(ProtocolError) as raised:
         started_server().http.receive(data)

@@ -7,7 +7,7 @@ import threading
 import time
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 from gevent import socket as green
@@ -86,8 +86,15 @@ def run_client(context: ssl.SSLContext, sock: green.socket) -> None:
             return
 
 
+class Steps(NamedTuple):
+    """Where the server ran the two steps of a TLS 1.2 handshake: "inline" or in a "thread"."""
+
+    hello: str
+    finish: str
+
+
 class StepRecorder:
-    """Runs handshakes and records, for each step, whether it ran on the hub.
+    """Runs handshakes and records where each step ran.
 
     Its clock advances only by one second per step.
     """
@@ -96,14 +103,14 @@ class StepRecorder:
         self._loaded = contexts_by_role
         self.now = 1.0
         hub, step = threading.get_ident(), TlsHandshake.step
-        self.on_hub: dict[int, list[bool]] = {}
+        self._steps: dict[int, list[str]] = {}
 
         def recording_step(
             handshake: TlsHandshake, received: bytes
         ) -> tuple[bytes, bool | OSError]:
             self.now += 1
-            steps = self.on_hub.setdefault(id(handshake), [])
-            steps.append(threading.get_ident() == hub)
+            steps = self._steps.setdefault(id(handshake), [])
+            steps.append("inline" if threading.get_ident() == hub else "thread")
             return step(handshake, received)
 
         monkeypatch.setattr(TlsHandshake, "step", recording_step)
@@ -111,7 +118,7 @@ class StepRecorder:
         clock = SimpleNamespace(perf_counter=lambda: self.now, time=time.time)
         monkeypatch.setattr(tls_handshake, "time", clock)
 
-    def run(self, *contexts: ssl.SSLContext, has_fast_key: bool = True) -> list[list[bool]]:
+    def run(self, *contexts: ssl.SSLContext, has_fast_key: bool = True) -> list[Steps]:
         """Handshake with one client per context, all arriving in the same loop iteration."""
 
         def serve(context: ssl.SSLContext) -> TlsHandshake:
@@ -130,7 +137,7 @@ class StepRecorder:
 
         barrier: list[bytes] = []
         served = [gevent.spawn(serve, context) for context in contexts]
-        return [self.on_hub.pop(id(each.get())) for each in served]
+        return [Steps(*self._steps.pop(id(each.get()))) for each in served]
 
 
 def test_a_single_hello_runs_inline_and_a_burst_runs_in_threads(
@@ -146,17 +153,17 @@ def test_a_single_hello_runs_inline_and_a_burst_runs_in_threads(
     contexts_by_role = load(files_in(directory / "node1"), "node1")
     assert contexts_by_role.has_fast_key
     steps = StepRecorder(contexts_by_role, monkeypatch)
-    assert steps.run(anonymous) == [[True, True]]
+    assert steps.run(anonymous) == [Steps(hello="inline", finish="inline")]
     steps.now += 10
     assert steps.run(anonymous, anonymous, anonymous) == [
-        [True, True],
-        [False, True],
-        [False, True],
+        Steps(hello="inline", finish="inline"),
+        Steps(hello="thread", finish="inline"),
+        Steps(hello="thread", finish="inline"),
     ]
     steps.now += 10
-    assert steps.run(bob) == [[True, False]]
+    assert steps.run(bob) == [Steps(hello="inline", finish="thread")]
     steps.now += 10
-    assert steps.run(anonymous, has_fast_key=False) == [[False, True]]
+    assert steps.run(anonymous, has_fast_key=False) == [Steps(hello="thread", finish="inline")]
 
 
 def test_peers_connect_while_clients_hold_every_slot(

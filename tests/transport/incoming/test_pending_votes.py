@@ -34,7 +34,7 @@ class Voter:
         self.results: list[RequestVoteResponse | None] = []
         self._callers: list[threading.Thread] = []
 
-    def request(self, vote: RequestVote, timeout: float = 10.0) -> None:
+    def request(self, vote: RequestVote, timeout: float = 120.0) -> None:
         """Start a caller that waits for the response."""
         count = len(self.node.received)
         self.results.append(None)
@@ -47,12 +47,16 @@ class Voter:
         caller.start()
         self.node.wait_until(lambda: len(self.node.received) > count)
 
+    def wait_for_caller(self, position: int) -> None:
+        """Wait until the caller of this request has returned."""
+        self._callers[position].join(60)
+        assert not self._callers[position].is_alive()
+
     def close(self) -> list[RequestVoteResponse | None]:
         """Wake all callers and return their responses, in request order."""
         self.votes.close()
-        for caller in self._callers:
-            caller.join(60)
-            assert not caller.is_alive()
+        for position in range(len(self._callers)):
+            self.wait_for_caller(position)
         return self.results
 
 
@@ -89,14 +93,21 @@ def test_response_after_the_timeout_is_dropped() -> None:
     voter.votes.respond(vote_response(5))
 
 
-def test_pending_votes_are_bounded_per_candidate_and_in_total() -> None:
+def test_fifth_request_of_a_candidate_displaces_its_oldest() -> None:
     voter = Voter()
-    for term in range(5, 10):
+    terms = range(5, 10)
+    for term in terms:
         voter.request(vote_request(term))
-    for number in range(15):
+    voter.wait_for_caller(0)
+    for term in terms[1:]:
+        voter.votes.respond(vote_response(term))
+    assert voter.close() == [None, *map(vote_response, terms[1:])]
+
+
+def test_seventeenth_candidate_is_rejected() -> None:
+    voter = Voter()
+    for number in range(16):
         voter.request(vote_request(5, f"c{number}"))
     with pytest.raises(Rejection):
         voter.votes.request_vote(vote_request(5, "one too many"), 0.0)
-    results = voter.close()
-    assert results[0] is None
-    assert len(results) == 20
+    voter.close()
