@@ -32,6 +32,7 @@ The files
 ``reads/``           ranges, listings and exports, within node-wide memory budgets
 ``watch/``           watch fan-out
 ``membership/``      bootstrapping and joining; changes of members; leadership transfer
+``detectors/``       detects dead members, and network paths that work only partly
 ``witness/``         the tiebreaker for an even number of voters
 ``snapshots/``       taking, sending and receiving snapshots
 ``diskspace/``       the free-space reserve, the quota and space reclamation

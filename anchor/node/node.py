@@ -38,11 +38,12 @@ from anchor.backup.scheduled.scheduler import BackupScheduler
 from anchor.event_loop import aligned_timers
 from anchor.event_loop.internal_errors import keep_observing, observe
 from anchor.node import erasure
-from anchor.node.black_holes import BlackHoleGuard
+from anchor.node.detectors.black_holes import BlackHoleGuard
+from anchor.node.detectors.failure_detection import FollowerProbe, LeaderProbe
+from anchor.node.detectors.one_way_paths import OneWayGuard
 from anchor.node.diskspace.alarms import alarms_in
 from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.monitor import DirectoryLoad, DiskSpaceMonitor
-from anchor.node.failure_detection import FollowerProbe, LeaderProbe
 from anchor.node.inspection import Inspection
 from anchor.node.log_sync import LogSyncer, mark_applied
 from anchor.node.membership.invitation import Invitee
@@ -64,7 +65,6 @@ from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.status import build_status
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
 from anchor.node.monitoring.view import NodeView
-from anchor.node.one_way_paths import OneWayGuard
 from anchor.node.reads.queries import Reads
 from anchor.node.reads.scanner import Scanner
 from anchor.node.reads.usage import UsageMeter

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from anchor.node.failure_detection import FollowerProbe
+from anchor.node.detectors.failure_detection import FollowerProbe
 from anchor.node.monitoring.health import members_out_of_space
 from anchor.raft import FreeSpace
 from anchor.replica.back_pressure import give_up_leadership

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
     from anchor.backup.continuous.archiver import Archiver
     from anchor.backup.scheduled.scheduler import BackupScheduler
-    from anchor.node.black_holes import BlackHoleGuard
+    from anchor.node.detectors.black_holes import BlackHoleGuard
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.events import Events
     from anchor.node.machine import NodeMachine

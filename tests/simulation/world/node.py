@@ -14,7 +14,7 @@ from anchor.conventions.protocols import HISTORY_PROTOCOL, PROTECTED_LEASES_PROT
 from anchor.fsm import StateMachine
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.node.consistency import Consistency
-from anchor.node.failure_detection import LeaderProbe
+from anchor.node.detectors.failure_detection import LeaderProbe
 from anchor.node.membership.promotion import promote
 from anchor.node.membership.single_node import LISTEN_SECONDS, Step
 from anchor.node.monitoring.apply_stall import ApplyStall

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from anchor.node.failure_detection import LeaderProbe
+from anchor.node.detectors.failure_detection import LeaderProbe
 from anchor.raft import Options, RequestVote, Role
 from anchor.transport import ProbeResult
 from tests.raft.harness import followers_of_n1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from anchor.node.black_holes import LEADERLESS_TIMEOUTS, BlackHoleGuard
+from anchor.node.detectors.black_holes import LEADERLESS_TIMEOUTS, BlackHoleGuard
 from anchor.node.events import Events
 from anchor.raft import Role
 from tests.replica.replicas import World

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from anchor.node.detectors.one_way_paths import RETRY_TIMEOUTS, OneWayGuard
 from anchor.node.events import Events
-from anchor.node.one_way_paths import RETRY_TIMEOUTS, OneWayGuard
 from tests.replica.replicas import World
 
 
