@@ -28,7 +28,7 @@ _TABLE = {
     "dataclasses": "copy inspect",
     "encodings.idna": "stringprep",
     ".cli.commands.changes.history":
-        ".api.http.key_json .cli.commands.changes.diff_view .conventions.points",
+        ".cli.commands.changes.diff_view .conventions.json_fields .conventions.points",
     ".cli.commands.changes.log_view": ".cli.commands.changes.diff_view",
     ".cli.commands.configure.exec":
         ".agent.delivery.fallback .agent.delivery.process_target .formats.typed_values "
@@ -38,8 +38,8 @@ _TABLE = {
         ".agent.delivery.survivor",
     ".cli.commands.dispatch": ".cli.remote.installed_node",
     ".cli.commands.read_write.keys":
-        "shlex .api.http.key_json .cli.remote.routes .cli.remote.shell_commands .client.entries "
-        ".cli.remote.secret_lines .cli.remote.secrets",
+        "shlex .cli.remote.routes .cli.remote.shell_commands .client.entries "
+        ".cli.remote.secret_lines .cli.remote.secrets .conventions.json_fields",
     ".cli.options.loader": ".cli.options.etcd_flags",
     ".cli.options.options": "shlex .settings",
     ".cli.options.value_types": "decimal shlex .conventions.durations .conventions.units",

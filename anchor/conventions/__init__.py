@@ -2,7 +2,7 @@
 
 - Syntax: ``addresses``, ``durations``, ``points`` in history, ``key_paths`` in URLs, and the
   ``messages`` of writes.
-- Output: ``text``, ``units`` and the ``warning_limiter``.
+- Output: ``text``, ``units``, ``json_fields`` and the ``warning_limiter``.
 - Numbers and errors in the APIs: ``revisions``, ``numeric_id``, ``defaults`` and ``effects``.
 - Cluster rules: ``quorum`` counts tolerated failures, and ``client_limits`` shares out a limit.
 - Parsers: ``bounded_cache`` keeps their results within a bound in bytes.

@@ -5,11 +5,11 @@ from __future__ import annotations
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import bytes_field
 from anchor.api.http.responses import Problem, bad_request, json_response, send
 from anchor.api.http.target import parse_query
 from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
+from anchor.conventions.json_fields import bytes_field
 from anchor.node.reads.usage import UsageQuery
 from anchor.security.permissions import prefix_range
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import bytes_field
 from anchor.api.http.responses import json_response, send
 from anchor.api.http.target import parse_query
 from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.listing import parse_limit
 from anchor.api.store import caller_permissions
+from anchor.conventions.json_fields import bytes_field
 from anchor.event_loop.yielding import Yielder
 from anchor.fsm import key_range_of, prefix_end
 from anchor.node.inspection import missing_members

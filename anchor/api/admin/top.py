@@ -5,11 +5,11 @@ from __future__ import annotations
 import heapq
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.http.key_json import bytes_field
 from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.http.target import parse_query
 from anchor.api.http.wsgi import raw_query
 from anchor.api.store import caller_permissions
+from anchor.conventions.json_fields import bytes_field
 from anchor.node.inspection import missing_members
 from anchor.node.monitoring.load_report import TOPIC, Load, Selection
 from anchor.node.recorders.load_window import (

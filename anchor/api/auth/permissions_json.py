@@ -10,8 +10,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, cast
 
 from anchor.api.http.body import check_object
-from anchor.api.http.key_json import bytes_field, text_to_bytes
+from anchor.api.http.key_json import text_to_bytes
 from anchor.api.http.responses import bad_request
+from anchor.conventions.json_fields import bytes_field
 from anchor.security.permissions import Permissions, is_single_key, prefix_range, single_key_range
 
 if TYPE_CHECKING:

@@ -1,8 +1,7 @@
-"""Bytes as JSON text, and a key as JSON for clients that request it (RFC 9110 §12.5.1)."""
+"""Bytes from JSON text, and a key as JSON for clients that request it (RFC 9110 §12.5.1)."""
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 from binascii import Error as NotBase64
@@ -11,11 +10,11 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from anchor.api.http.responses import bad_request
+from anchor.conventions.json_fields import bytes_to_text, metadata_fields
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.client import Entry
     from anchor.fsm import KeyValue
 
 NO_FIELDS: Mapping[str, object] = MappingProxyType({})
@@ -63,31 +62,6 @@ def encode_key_json(key: bytes, entry: KeyValue, expiry: Mapping[str, object] = 
         **expiry,
     }
     return json.dumps(content, ensure_ascii=False).encode() + b"\n"
-
-
-def metadata_fields(entry: KeyValue | Entry) -> dict[str, int]:
-    """Return the indexes, revisions and version of a key."""
-    return {
-        "create_index": entry.create_index,
-        "mod_index": entry.mod_index,
-        "version": entry.version,
-        "create_revision": entry.create_revision,
-        "mod_revision": entry.mod_revision,
-    }
-
-
-def bytes_field(name: str, encoding_name: str, content: bytes) -> dict[str, str]:
-    """Return a JSON field for these bytes, plus an encoding field unless they are UTF-8."""
-    text, encoding = bytes_to_text(content)
-    return {name: text} if encoding == "utf-8" else {name: text, encoding_name: encoding}
-
-
-def bytes_to_text(content: bytes) -> tuple[str, str]:
-    """Return bytes as text, and the encoding used: UTF-8 if possible, otherwise base64."""
-    try:
-        return content.decode("utf-8"), "utf-8"
-    except UnicodeDecodeError:
-        return base64.b64encode(content).decode("ascii"), "base64"
 
 
 def encode_utf8(text: str) -> bytes:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import bytes_field
 from anchor.api.kv.watch_format import value_fields
+from anchor.conventions.json_fields import bytes_field
 from anchor.fsm import decode_value
 from anchor.node.reads.history import time_text
 from anchor.settings import split_run

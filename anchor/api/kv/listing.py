@@ -8,12 +8,12 @@ from functools import partial
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import bytes_to_text
 from anchor.api.http.responses import Response, bad_request
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.http.target import parse_choice, parse_query
 from anchor.api.kv.points import Points
 from anchor.api.kv.ttl import describe_current_expiry, describe_expiry
+from anchor.conventions.json_fields import bytes_to_text
 from anchor.fsm import ListedKey, ListQuery
 from anchor.security.permissions import prefix_range
 

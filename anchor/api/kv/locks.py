@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from gevent import get_hub
 
-from anchor.api.http.key_json import bytes_to_text
 from anchor.api.http.responses import Response, bad_request, json_response, send
 from anchor.api.http.revision_header import require_revisions
 from anchor.api.http.target import key_length_error, parse_choice, parse_duration, parse_query
@@ -22,6 +21,7 @@ from anchor.api.kv.ttl import describe_current_expiry
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.net.streaming import StreamHandoff
 from anchor.api.sessions import is_http_session
+from anchor.conventions.json_fields import bytes_to_text
 from anchor.fsm import ListQuery
 from anchor.node.watch.fan_out import PROGRESS_SECONDS
 from anchor.replica.errors import NodeError, Unauthenticated

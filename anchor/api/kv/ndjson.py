@@ -23,13 +23,14 @@ from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 from anchor.api.http.body import MAX_JSON_DEPTH, MAX_JSON_VALUES
-from anchor.api.http.key_json import bytes_field, encode_utf8, text_to_bytes
+from anchor.api.http.key_json import encode_utf8, text_to_bytes
 from anchor.api.http.responses import Problem, bad_request
 from anchor.api.http.target import key_length_error
 from anchor.api.kv.format_hints import ImportHint, hint_for_fields, hint_for_text
 from anchor.api.kv.single_key import value_too_large
 from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
 from anchor.api.kv.ttl import parse_expiry_fields
+from anchor.conventions.json_fields import bytes_field
 from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
 from anchor.fsm import encode_delete, encode_lifetime, encode_put
 

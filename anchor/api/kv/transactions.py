@@ -7,7 +7,6 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from anchor.api.http.body import parse_json
-from anchor.api.http.key_json import bytes_field, bytes_to_text
 from anchor.api.http.responses import (
     Problem,
     Response,
@@ -24,6 +23,7 @@ from anchor.api.kv.ttl import attach_error
 from anchor.api.kv.watch_format import value_fields
 from anchor.api.net.accounting import TRANSACTION
 from anchor.conventions.effects import Effect
+from anchor.conventions.json_fields import bytes_field, bytes_to_text
 from anchor.fsm import (
     MAX_SCANNED_KEYS,
     AbortReason,

@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.api.kv.ttl import describe_expiry
+from anchor.conventions.json_fields import bytes_field, metadata_fields
 from anchor.fsm import KEY_PREFIX, decode_value, has_expired
 from anchor.node.watch.fan_out import in_steps
 

@@ -9,7 +9,6 @@ import json
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.archive import open_source
 from anchor.cli.commands.changes.diff_view import summarize, write_differences
 from anchor.cli.commands.changes.history_start import note_archive, note_history_start
@@ -29,6 +28,7 @@ from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.output import OK, write_keys
 from anchor.client import Compacted
 from anchor.client.iterators import History
+from anchor.conventions.json_fields import bytes_field, metadata_fields
 from anchor.conventions.points import format_time
 
 if TYPE_CHECKING:

@@ -13,7 +13,6 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import metadata_fields
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     ALLOW_PLAIN_SWITCH,
@@ -63,6 +62,7 @@ from anchor.client.entries import bytes_of
 from anchor.client.sync_io import run_sync
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.effects import Effect
+from anchor.conventions.json_fields import metadata_fields
 from anchor.conventions.text import (
     ENCRYPTED_PREFIX,
     counted,

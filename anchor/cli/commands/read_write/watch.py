@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.agent.runner.command import CommandError, describe_exit, exit_by_signal
 from anchor.agent.runner.supervisor import JOB, Stopped, Supervisor
-from anchor.api.http.key_json import bytes_field, metadata_fields
 from anchor.cli.commands.read_write.keys import check_read, suggest_prefix
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options.options import PREFIX_SWITCH, WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
@@ -29,6 +28,7 @@ from anchor.cli.remote.history import point_option
 from anchor.cli.terminal.errors import fail, print_error
 from anchor.cli.terminal.output import ERROR, OK, write
 from anchor.client import Change, Client, ClientError, Compacted, Watch
+from anchor.conventions.json_fields import bytes_field, metadata_fields
 from anchor.conventions.text import is_encrypted, printable
 
 if TYPE_CHECKING:
