@@ -539,17 +539,20 @@ def scan(family: Rdict, path: Path, start: bytes) -> Iterator[tuple[bytes, bytes
     Nothing may be written meanwhile. For records that are not cached, this takes two thirds of the
     time of ``iterate``, and no Python code runs for each.
     """
-    numbers = count(1)  # ``compress`` takes one for each item, and keeps all items.
+    item_numbers = count(1)
 
     def remaining() -> Iterator[tuple[bytes, bytes]]:
         # ``items`` ends silently at an error, so an iterator that reports errors confirms the end.
+        yielded_count = next(item_numbers) - 1
         checked = iterate(family.iter(scan_options()), path, b"", start)
-        yield from islice(checked, next(numbers) - 1, None)
+        yield from islice(checked, yielded_count, None)
 
     options = scan_options()
     options.set_readahead_size(_SCAN_READAHEAD_BYTES)
     items: Iterator[Any] = family.items(from_key=start, read_opt=options)
-    return chain(compress(items, numbers), remaining())
+    # This counts in C: ``compress`` takes a number for each item, and drops none, as none is 0.
+    counted_items = compress(items, item_numbers)
+    return chain(counted_items, remaining())
 
 
 def check_status(iterator: RdictIter, path: Path) -> None:

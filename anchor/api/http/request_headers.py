@@ -21,9 +21,6 @@ class ConditionHeaders(NamedTuple):
     idempotency_key: bytes | None = None
 
 
-"""The header names, in the order of the fields of ``ConditionHeaders``."""
-
-
 class RequestHeaders(NamedTuple):
     """The headers that apply to ``/kv/`` requests, with surrounding whitespace removed.
 

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 _ENOUGH_SECONDS = 7 * 86_400
 _RECENT_TRIM_SECONDS = 86_400
 _SHOWN_KEY_CHARACTERS = 200
+_MIB = 1 << 20
+_RAISE_FACTOR = 4  # from the current --history-bytes to the suggested one
 _MAX_HISTORY_MIB = 1 << 20  # the most that --history-bytes accepts
 
 
@@ -44,7 +46,8 @@ def check_history(cluster: Cluster) -> list[Finding]:
         change = {"history": f"{max(1, int(history['seconds']))}s"}
     else:
         remedy = "raise the limit"
-        change = {"history-bytes": f"{min(_MAX_HISTORY_MIB, history['limit_bytes'] >> 18)}MiB"}
+        raised_mib = _RAISE_FACTOR * history["limit_bytes"] // _MIB
+        change = {"history-bytes": f"{min(_MAX_HISTORY_MIB, raised_mib)}MiB"}
     advice = (
         f"Slow down the writer ('top' shows it), or {remedy} on each member in turn. "
         f"{deployment.restart_advice}"
