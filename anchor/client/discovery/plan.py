@@ -3,6 +3,22 @@
 A live registration holds one key on its session: the instance's key, or else the standby key. So a
 renewal reveals any change that needs a reaction. Only the holder writes the instance's record.
 :mod:`anchor.conventions.instance_states` describes the keys.
+
+For example, these are the writes in the life of one instance:
+
+==========================  ==============  ==============  ==================
+Event                       Instance's key  Standby key     Record
+==========================  ==============  ==============  ==================
+it registers                put on session                  put
+its health check fails      delete          put on session  put, with failure
+it recovers                 put on session  delete          put
+maintenance begins          delete          put on session
+it stops gracefully                         delete          delete
+==========================  ==============  ==============  ==================
+
+If a second process registers the same instance while the first holds the instance's key, the second
+plans no writes, unless it is forced. If the first holds only the standby key, a healthy second
+process takes over: it puts the instance's key and deletes the standby key.
 """
 
 from __future__ import annotations
@@ -105,7 +121,7 @@ class Plan:
         return self.desired.value is not None or may_stand_by
 
     def compute(self, session: str, own_numbers: Container[str], now: float) -> None:
-        """Compare ``stored`` with the desired state. Nothing is held if another holds a key."""
+        """Compare ``stored`` with the desired state. If it must not write, it holds no key."""
         state, desired, names = self.state, self.desired, state_keys(self.state.key)
         self.maintenance = parse_record(state.key, self._get(names.maintenance).value)
         self.writes, self.held_key = {}, b""
@@ -113,6 +129,7 @@ class Plan:
         if not self._may_write(own_numbers, is_serving=is_serving):
             return
         wanted = {state.key: None, names.standby: None, names.record: self._encoded_record()}
+        # Stale keys are put even if their value is right, to renew a TTL or to change the session.
         stale = {names.record} if desired.record and now >= state.refresh_at else set()
         if self.needs_session:
             self.held_key = state.key if is_serving else names.standby
@@ -141,6 +158,7 @@ class Plan:
         return operations
 
     def _may_write(self, own_numbers: Container[str], *, is_serving: bool) -> bool:
+        """Return whether the keys are this registration's, are free, or may be taken over."""
         state, desired = self.state, self.desired
         is_new = desired is not state.applied
         if desired.is_forced and is_new:

@@ -1,7 +1,14 @@
 """The revisions of a session's keys, from which a client learns that they are unchanged.
 
 Every renewal reads them. Listing a session's keys scans the write buffer, so their names are
-cached. The names are still right if their number is, and each key is still attached.
+cached. No write updates the cache. Instead, a read checks that each cached key is still attached to
+the session, and that the session has as many keys as the cache. Then it can have no others.
+
+For example, the cache has ``a`` and ``b``:
+
+* ``a`` is overwritten on the same session. Both checks pass, and the read returns its new revision.
+* ``c`` is attached. The session has 3 keys and the cache has 2, so the keys are listed again.
+* ``b`` is replaced by ``c``. The counts match, but ``b`` is gone, so the keys are listed again.
 """
 
 from __future__ import annotations
@@ -27,7 +34,8 @@ class SessionKeys:
     def __init__(self, machine: StateMachine) -> None:
         self._machine = machine
         self._keys: dict[bytes, list[bytes]] = {}
-        # The totals at which those keys were exact. Each change of a key creates a new object.
+        # Each session's totals when ``first`` last checked its cached keys. Any change of its keys
+        # replaces that object, even with an equal one, so the same object needs no new check.
         self._verified: dict[bytes, AttachedKeys] = {}
         self._size_bytes = 0
 
@@ -46,7 +54,10 @@ class SessionKeys:
         return self._read(session, keys)
 
     def first(self, session: bytes, start: bytes) -> bytes | None:
-        """Return the first key from ``start`` on, or None. Permissions depend on the result."""
+        """Return the first key from ``start`` on, or None. Permissions depend on the result.
+
+        For a session with ``a`` and ``c``, a ``start`` of ``b`` gives ``c``, and ``d`` gives None.
+        """
         # This also discards its prepared changes, so the count below is that of the applied state.
         if self._machine.session(int.from_bytes(session[:NUMBER_BYTES], "big")) is None:
             return None
