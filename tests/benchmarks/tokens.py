@@ -131,7 +131,7 @@ def cpu_nanoseconds(process_id: int) -> int:
 
 
 def measure(node: NodeProcess, clients: list[Iterator[None]], waves: int, rounds: int) -> str:
-    """Run the three clients in turn, and return the figures for a row of the table."""
+    """Run the three clients in turn, and return the results for a row of the table."""
     assert node.process
     costs: list[list[float]] = [[], [], []]
     for number in range(-1, rounds):  # The first round warms up.

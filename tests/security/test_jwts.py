@@ -235,7 +235,7 @@ def test_an_issuer_cannot_sign_for_another(access):
     assert "there is no user k8s:ann" in rejection(access, other.token())
 
 
-def test_issuers_with_one_url_are_told_apart_by_their_keys():
+def test_issuers_with_one_url_are_distinguished_by_their_keys():
     east, west = (FakeIssuer(name, "https://kubernetes", name) for name in ("east", "west"))
     access = trusting(east.record(), west.record())
     assert [caller_of(access, each.token()).name for each in (east, west)] == [

@@ -79,8 +79,8 @@ def groups(rows: Sequence[Row]) -> str:
     lines = []
     for group, mean in means(rows).items():
         ratios = [row.ratio() for row in rows if row.name in GROUPS[group]]
-        figures = (f"{each:.2f}" for each in (mean, min(ratios), max(ratios)))
-        lines.append([group.capitalize(), len(ratios), *figures])
+        cells = (f"{each:.2f}" for each in (mean, min(ratios), max(ratios)))
+        lines.append([group.capitalize(), len(ratios), *cells])
     return table(["Group", "Workloads", "Mean ratio", "Lowest", "Highest"], lines)
 
 
