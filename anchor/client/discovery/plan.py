@@ -16,9 +16,9 @@ maintenance begins          delete          put on session
 it stops gracefully                         delete          delete
 ==========================  ==============  ==============  ==================
 
-If a second process registers the same instance while the first holds the instance's key, the second
-plans no writes, unless it is forced. If the first holds only the standby key, a healthy second
-process takes over: it puts the instance's key and deletes the standby key.
+If a second process registers the same instance as healthy, its first write is forced, and moves the
+instance's key to its own session. The first process then reads a session that is not its own, and
+plans no writes while that session holds the key.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Tests of the fault detectors."""
+"""Tests of ``anchor.node.detectors``."""
