@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 from anchor.fsm.transaction import Transaction
@@ -39,9 +39,6 @@ ANY_TOKEN = 0
 """A wildcard token that no session has, for clients that know only the session number."""
 
 _SESSION_ID = struct.Struct(">QQ")
-
-make_tuple: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
-"""Builds a NamedTuple from a tuple like ``_make``, in half the time."""
 
 
 class Write(NamedTuple):
@@ -222,9 +219,7 @@ def result_from_fields(raw: ResultFields) -> Result:
     """Convert plain fields to a Result."""
     flags, create_index, mod_index, version, revision, counts = raw
     existed, status, replayed = _FLAGS[flags]
-    fields = (existed, create_index, mod_index, version, status, replayed, revision, counts)
-    result: Result = make_tuple(Result, fields)
-    return result
+    return Result(existed, create_index, mod_index, version, status, replayed, revision, counts)
 
 
 class SessionResult(NamedTuple):

@@ -95,7 +95,7 @@ def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | Co
                 size_bytes = len(record) - header_bytes(record)
                 expiry = expiry_of(record) if expires(record) else None
             full = decode_value(record) if with_values else None
-            fields = (
+            yield ListedKey(
                 key,
                 mod_index,
                 version,
@@ -105,7 +105,6 @@ def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | Co
                 expiry,
                 full,
             )
-            yield tuple.__new__(ListedKey, fields)  # twice as fast as ListedKey(...)
 
 
 def export_entries(

@@ -36,7 +36,6 @@ from anchor.fsm import (
     keys_written,
     write_options_offset,
 )
-from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.commands import decode_renewal, encode_renewal
 from anchor.fsm.encoding.updates import plain_update_key
 from anchor.node.requests.authors import author_tag
@@ -141,9 +140,7 @@ class AuthorizedRequests:
         if not caller.name or caller.permissions is None:
             return False
         if isinstance(request, _COMMANDS):
-            command, keys, timeout_seconds, _, requester = request
-            author = author_tag(caller.name, message)
-            request = make_tuple(type(request), (command, keys, timeout_seconds, author, requester))
+            request = request._replace(author=author_tag(caller.name, message))
         context = context_template(caller, host).copy()  # It cannot be entered twice at once.
         if self._is_known_allowed(caller, request):
             self._forward(context, request, on_done)

@@ -19,7 +19,6 @@ from anchor.api.http.request_headers import (
     ConditionHeaders,
     HeaderValues,
     WriteConditions,
-    make_named_tuple,
 )
 from anchor.api.http.target import HOST, path_form
 from anchor.api.http.wsgi import CONDITION_HEADER_NAMES
@@ -195,16 +194,14 @@ def _parse_retry_headers(block: bytes) -> _Headers | None:
         number = int(sequence)
         if cached is None or int(acked) != number - 1:  # the latter is rare or invalid
             return None
-        position = make_named_tuple(WriteConditions, (None, unhexlify(session), number, 1, None))
+        position = WriteConditions(None, unhexlify(session), number, 1, None)
         return _with_conditions(cached, position)
     by_key = _BY_KEY.split(block, 1)
     if len(by_key) > 1:
         before, idempotency_key, after = by_key
         cached = _header_cache.get(before + after)
         if cached is not None:
-            fields = make_named_tuple(
-                ConditionHeaders, (None, None, None, None, None, idempotency_key)
-            )
+            fields = ConditionHeaders(None, None, None, None, None, idempotency_key)
             return _with_conditions(cached, fields)
     return None
 

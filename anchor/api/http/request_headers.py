@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from anchor.fsm import Condition
 
 
@@ -44,7 +42,3 @@ class WriteConditions(NamedTuple):
 
 HeaderValues: TypeAlias = "tuple[bytes | None, bool, ConditionHeaders | WriteConditions | None]"
 """``RequestHeaders`` as a cheaper plain tuple, in which session headers may already be parsed."""
-
-# Duplicated from the state machine, which the parent process must not import.
-make_named_tuple: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
-"""Builds a NamedTuple from a tuple like ``_make``, in half the time."""

@@ -13,7 +13,7 @@ import re
 from binascii import hexlify
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.http.request_headers import WriteConditions, make_named_tuple
+from anchor.api.http.request_headers import WriteConditions
 from anchor.api.http.responses import Problem, bad_idempotency_key
 from anchor.api.sessions import missing_session_error, parse_session_id
 from anchor.conventions.effects import Effect
@@ -106,8 +106,7 @@ def parse_write_conditions(headers: ConditionHeaders | WriteConditions) -> Write
         if sequence is not None or acked is not None:
             raise _bad_sequence("X-Sequence and X-Acked require X-Session")
         digest = None if idempotency_key is None else _key_digest(idempotency_key)
-        by_key: WriteConditions = make_named_tuple(WriteConditions, (condition, None, 0, 0, digest))
-        return by_key
+        return WriteConditions(condition, None, 0, 0, digest)
     if idempotency_key is not None:
         raise Problem(400, "session_and_key", "X-Session and Idempotency-Key cannot be combined")
     if sequence is None:

@@ -7,7 +7,6 @@ from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.api.http.key_json import encode_key_json
-from anchor.api.http.request_headers import make_named_tuple
 from anchor.api.http.responses import Problem, Response, bad_request, method_not_allowed, not_found
 from anchor.api.http.revision_header import require_revisions, revision_header
 from anchor.api.http.target import add_hint_for_query, add_prefix_hint, parse_key, parse_query
@@ -130,7 +129,7 @@ class SingleKeyHandler:
                 as_json,
                 consistency,
             )
-            read = make_named_tuple(Read, (key, consistency, limits.request_timeout, requester))
+            read = Read(key, consistency, limits.request_timeout, requester)
             return read, partial(self._encode_read, key, read_options)
         is_put, expiry = method in _PUTS, None
         if not is_put and method != b"DELETE":
@@ -155,7 +154,7 @@ class SingleKeyHandler:
         if conditions is not None or expiry is not None:
             command = self._with_options(command, conditions, expiry)
         tag = author_tag(author, message)
-        write = make_named_tuple(Write, (command, key, limits.request_timeout, tag, requester))
+        write = Write(command, key, limits.request_timeout, tag, requester)
         return write, partial(self._encode_write, is_put, conditions, expiry)
 
     def _with_options(
@@ -203,8 +202,7 @@ class SingleKeyHandler:
             more_lines,
             self._state_lines(revision),
         )
-        response: Response = make_named_tuple(Response, (200, headers, b"OK"))
-        return response
+        return Response(200, headers, b"OK")
 
     def read_error_response(self, error: Exception, consistency: Consistency) -> Response:
         """Like ``error_response``, with the X-Consistency header."""
@@ -246,8 +244,7 @@ class SingleKeyHandler:
             self._state_lines(revision),
             _CONSISTENCY_LINES[consistency],
         )
-        response: Response = make_named_tuple(Response, (status, headers, body))
-        return response
+        return Response(status, headers, body)
 
     def _state_lines(self, revision: int) -> bytes:
         """Return the headers for the applied index, revision, leader and term, which are cached."""

@@ -49,7 +49,6 @@ from anchor.fsm import (
     key_range_of,
     written_keys,
 )
-from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.fast_path import read_plain_put, varint, wrap_put
 from anchor.fsm.reads import MIN_SCAN_KEYS
 from anchor.node.consistency import Consistency
@@ -125,7 +124,7 @@ class FastPathService:
     def range(self, message: bytes, call: UnaryCall) -> bool:
         """Submit a ``RangeRequest`` for the current revision, unless it expects many keys."""
         if key := _only_key(message):
-            read = make_tuple(Read, (key, _LINEARIZABLE, self._timeout, call))
+            read = Read(key, _LINEARIZABLE, self._timeout, call)
             return self._submit(read, call, partial(self._on_read, call, key))
         if len(message) >= _LARGE_BYTES:
             return False
@@ -158,15 +157,15 @@ class FastPathService:
             command = encode_put(key, put.value)
             if lifetime := lease_expiry(put.lease):
                 command += encode_lifetime(lifetime)
-        request = make_tuple(Write, (command, key, self._timeout, self._author_of(call), call))
+        request = Write(command, key, self._timeout, self._author_of(call), call)
         return self._submit(request, call, partial(self._on_written, call))
 
     def delete_range(self, message: bytes, call: UnaryCall) -> bool:
         """Submit a ``DeleteRangeRequest`` that has only a key."""
         if not (key := _only_key(message)):
             return False
-        fields = encode_delete(key), key, self._timeout, self._author_of(call), call
-        return self._submit(make_tuple(Write, fields), call, partial(self._on_deleted, call))
+        request = Write(encode_delete(key), key, self._timeout, self._author_of(call), call)
+        return self._submit(request, call, partial(self._on_deleted, call))
 
     def txn(self, message: bytes, call: UnaryCall) -> bool:
         """Submit a ``TxnRequest``."""
@@ -174,9 +173,8 @@ class FastPathService:
             return False
         if update := to_update_command(message):
             command, key = update
-            fields = command, frozenset((key,)), self._timeout, self._author_of(call), call
-            on_updated = partial(self._on_updated, call, message)
-            return self._submit(make_tuple(Txn, fields), call, on_updated)
+            txn = Txn(command, frozenset((key,)), self._timeout, self._author_of(call), call)
+            return self._submit(txn, call, partial(self._on_updated, call, message))
         try:
             request = parse_txn(message)
             transaction = to_transaction(request)
@@ -195,8 +193,8 @@ class FastPathService:
         ):
             return False  # Authorizing that may block.
         on_done = partial(self._on_transacted, call, message, request, transaction)
-        txn = encode_command(transaction), keys, self._timeout, self._author_of(call), call
-        return self._submit(make_tuple(Txn, txn), call, on_done)
+        txn = Txn(encode_command(transaction), keys, self._timeout, self._author_of(call), call)
+        return self._submit(txn, call, on_done)
 
     def _needs_scan(self, request: pb.RangeRequest) -> bool:
         if request.revision > 0 or request.count_only or request.limit >= MIN_SCAN_KEYS:
@@ -204,8 +202,8 @@ class FastPathService:
         return key_range_of(request.key, request.range_end) in self._long_ranges
 
     def _submit_barrier(self, call: UnaryCall, on_done: OnDone, *, is_stale: bool) -> bool:
-        fields = b"", _STALE if is_stale else _LINEARIZABLE, self._timeout, call
-        return self._submit(make_tuple(Read, fields), call, on_done)
+        barrier = Read(b"", _STALE if is_stale else _LINEARIZABLE, self._timeout, call)
+        return self._submit(barrier, call, on_done)
 
     def _author_of(self, call: UnaryCall) -> bytes:
         """Return the author of a call's write, which ``submit_as`` replaces with a user."""

@@ -25,7 +25,6 @@ from anchor.fsm import (
     check_transaction,
     session_id,
 )
-from anchor.fsm.commands import make_tuple
 from anchor.fsm.encoding.updates import encode_update, number_of, split_update
 from anchor.settings import MAX_KEY_BYTES
 
@@ -81,14 +80,11 @@ def _convert_transaction(request: pb.TxnRequest, max_operations: int) -> Transac
     if left < 0:
         raise server_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
     # A repeated field has no iterator of its own, and a slice is faster than the generic one.
-    fields = (
+    return Transaction(
         tuple(map(_convert_comparison, compare[:])),
         _convert_branch(success[:], left),
         _convert_branch(failure[:], left),
-        None,
     )
-    transaction: Transaction = make_tuple(Transaction, fields)
-    return transaction
 
 
 def _convert_comparison(compare: pb.Compare) -> Comparison:
@@ -99,9 +95,7 @@ def _convert_comparison(compare: pb.Compare) -> Comparison:
         (target, field), relation = _TARGETS[compare.target], _RELATIONS[compare.result]
     except KeyError:
         raise server_error(Code.INVALID_ARGUMENT, "unknown comparison") from None
-    fields = key, target, relation, getattr(compare, field), compare.range_end
-    comparison: Comparison = make_tuple(Comparison, fields)
-    return comparison
+    return Comparison(key, target, relation, getattr(compare, field), compare.range_end)
 
 
 def _convert_branch(requests: list[pb.RequestOp], max_operations: int) -> tuple[Operation, ...]:
@@ -123,8 +117,7 @@ def _convert_branch(requests: list[pb.RequestOp], max_operations: int) -> tuple[
 
 def _to_range_operation(request: pb.RangeRequest) -> Range:
     check_range(request)
-    operation: Range = make_tuple(Range, (request.key, request.range_end, max(0, request.revision)))
-    return operation
+    return Range(request.key, request.range_end, max(0, request.revision))
 
 
 def to_put_operation(request: pb.PutRequest) -> Put:
@@ -139,8 +132,7 @@ def to_put_operation(request: pb.PutRequest) -> Put:
     if len(key) > MAX_KEY_BYTES:  # the HTTP API could not read, delete or import such a key
         raise server_error(Code.INVALID_ARGUMENT, "request is too large")
     value = None if ignore_value else request.value
-    put: Put = make_tuple(Put, (key, value, lease_expiry(request.lease), ignore_lease))
-    return put
+    return Put(key, value, lease_expiry(request.lease), ignore_lease)
 
 
 def iter_puts(request: pb.TxnRequest) -> Iterator[pb.PutRequest]:

@@ -46,7 +46,6 @@ from anchor.fsm.commands import (
     Status,
     Write,
     WriteFields,
-    make_tuple,
     result_from_fields,
     write_from_fields,
 )
@@ -172,7 +171,7 @@ class StagedEntries:
     @property
     def applied(self) -> AppliedState:
         """The applied state after the staged entries."""
-        fields = (
+        return AppliedState(
             self.applied_index,
             self.applied_term,
             self.digest,
@@ -189,8 +188,6 @@ class StagedEntries:
             self.history.run_after,
             self.history.expiring_since,
         )
-        applied: AppliedState = make_tuple(AppliedState, fields)
-        return applied
 
     def append(self, entry: AppliedEntry) -> None:
         """Execute the next entry."""
@@ -253,8 +250,7 @@ class StagedEntries:
             results = self._execute_commands(batch, context)
         self.history.add(context, len(entry.payload), keep_history=keeps_history)
         trace.append(b"r" if replayed else b"a")
-        outcome: BatchOutcome = make_tuple(BatchOutcome, (origin, number, results, replayed))
-        return outcome
+        return BatchOutcome(origin, number, results, replayed)
 
     def _execute_commands(
         self, batch: Batch, context: EntryContext
@@ -406,7 +402,7 @@ class StagedEntries:
         if origins is self._known_origins:
             origins = self.origins = origins.copy()
         origins.pop(origin, None)
-        origins[origin] = make_tuple(Origin, (number, index))
+        origins[origin] = Origin(number, index)
         if len(origins) > MAX_ORIGINS:
             oldest = next(iter(origins))
             del origins[oldest]

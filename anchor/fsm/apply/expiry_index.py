@@ -105,7 +105,7 @@ class ExpiryIndex:
 def compute_expiry(lifetime: Lifetime, previous: bytes | None, clock_ms: int) -> Expiry:
     """Return the expiry of a key that is written now and replaces the record ``previous``."""
     if lifetime.session:
-        return tuple.__new__(Expiry, (0, 0, 0, lifetime.session))
+        return Expiry(0, 0, 0, lifetime.session)
     expires_at_ms = due_ms = clock_ms + lifetime.ttl_ms
     if previous is not None and expires(previous):
         due_ms = expiry_of(previous).due_ms or expires_at_ms

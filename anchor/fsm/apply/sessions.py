@@ -41,7 +41,6 @@ from anchor.fsm.commands import (
     OpenSession,
     SessionResult,
     Status,
-    make_tuple,
     session_id,
 )
 from anchor.fsm.encoding.records import SESSION_PREFIX
@@ -192,8 +191,7 @@ class Sessions:
         ttl_ms = session[TTL_MS]
         self._use(full_id, (ttl_ms, context.clock_ms, context.index, *session[OWNER:]), context)
         self._mark_as_lease(full_id)
-        result: SessionResult = make_tuple(SessionResult, (command.session, ttl_ms, _DONE, 0))
-        return result
+        return SessionResult(command.session, ttl_ms, _DONE, 0)
 
     def close(self, command: CloseSession, context: EntryContext) -> SessionResult:
         """Close a session whose keys have been deleted."""
@@ -291,7 +289,7 @@ class Sessions:
         if lifetime is None or lifetime.session[NUMBER_BYTES:] != _ANY_TOKEN:
             return lifetime
         full_id = self._ids.get(lifetime.session[:NUMBER_BYTES], lifetime.session)
-        return tuple.__new__(Lifetime, (0, full_id))
+        return Lifetime(0, full_id)
 
     def attached_to(self, full_id: bytes) -> AttachedKeys | None:
         """Return the count and size of a session's keys, or None if the session does not exist."""
@@ -314,7 +312,7 @@ class Sessions:
             keys += before.keys
             size_bytes += before.size_bytes
         if keys:
-            self._attached[full_id] = make_tuple(AttachedKeys, (keys, size_bytes))
+            self._attached[full_id] = AttachedKeys(keys, size_bytes)
         else:
             del self._attached[full_id]
         holder = self._holders.get(full_id)
@@ -361,9 +359,7 @@ class Sessions:
     def describe(self, full_id: bytes, grace: Grace) -> SessionInfo:
         """Return the public description of an existing session."""
         session = self._by_id[full_id]
-        fields = full_id, session[TTL_MS], _expires_at_ms(session, grace), session[OWNER]
-        described: SessionInfo = make_tuple(SessionInfo, fields)
-        return described
+        return SessionInfo(full_id, session[TTL_MS], _expires_at_ms(session, grace), session[OWNER])
 
     def ids(self) -> list[bytes]:
         """Return the IDs of all sessions."""

@@ -15,7 +15,6 @@ from anchor.fsm.commands import (
     RESULT_VERSION,
     AbortReason,
     Status,
-    make_tuple,
 )
 from anchor.fsm.encoding.records import (
     KEY_PREFIX,
@@ -219,7 +218,7 @@ class _Plan:
                 key, value, lifetime, keeps_lifetime = put
                 if value is None or lifetime or keeps_lifetime:
                     lifetime = self._sessions.with_full_id(lifetime)
-                    put = make_tuple(Put, (key, value, lifetime, keeps_lifetime))
+                    put = Put(key, value, lifetime, keeps_lifetime)
                     self.puts_to_check.append(put)
                 steps.append(put)
             elif isinstance(operation, Range):

@@ -23,7 +23,6 @@ from anchor.fsm.commands import (
     SetAccess,
     Write,
     WriteFields,
-    make_tuple,
 )
 from anchor.fsm.encoding.commands import command_from_message, decode_transaction, stores_value
 from anchor.fsm.encoding.fast_path import COMMAND_TAG, read_writes, varint
@@ -239,12 +238,12 @@ def _decode_rest(
     clock_ms = message.clock_ms
     if clock_ms > MAX_CLOCK_MS:
         raise MalformedPayloadError(f"the batch's clock of {clock_ms} ms is out of range")
-    others = [*decoded]
+    others: list[Command] = [*filter(None, decoded)]  # A None occurs only with ``commands``.
     if message.commands:
         commands = iter(message.commands[:])
         others = [each or decode_transaction(next(commands).transaction) for each in decoded]
         others += map(command_from_message, commands)
-    fields = (
+    batch = Batch(
         message.origin,
         message.number,
         clock_ms,
@@ -258,7 +257,7 @@ def _decode_rest(
         message.unique_etags,
         message.fast_digest,
     )
-    return make_tuple(Batch, fields), message
+    return batch, message
 
 
 def check_batch(payload: bytes) -> int:

@@ -24,7 +24,6 @@ from anchor.fsm.commands import (
     SessionCommand,
     SetAccess,
     Write,
-    make_tuple,
 )
 from anchor.fsm.encoding.fast_path import (
     DELETE_TAG,
@@ -165,16 +164,13 @@ def command_from_message(command: _Command) -> Command:
     """Convert a protobuf message to a command. Raises MalformedPayloadError."""
     operation = command.WhichOneof("operation")
     condition, dedup, lifetime = _options_of(command)
-    write: Write
     if operation == "put":
         put = command.put
-        write = make_tuple(Write, (put.key, put.value, condition, dedup, lifetime))
-        return write
+        return Write(put.key, put.value, condition, dedup, lifetime)
     if lifetime:
         raise MalformedPayloadError("only a put can have a TTL or a session")
     if operation == "delete":
-        write = make_tuple(Write, (command.delete.key, None, condition, dedup, None))
-        return write
+        return Write(command.delete.key, None, condition, dedup, None)
     if operation == "transaction" and condition is None:
         return decode_transaction(command.transaction, dedup)
     if condition or dedup:
@@ -184,8 +180,7 @@ def command_from_message(command: _Command) -> Command:
         return SetAccess(command.set_access.version, changes)
     if operation == "keep_alive":  # too frequent for the generic conversion
         renewal = command.keep_alive
-        keep_alive: KeepAlive = make_tuple(KeepAlive, (renewal.session, renewal.token))
-        return keep_alive
+        return KeepAlive(renewal.session, renewal.token)
     kind = _PLAIN_COMMANDS.get(operation)
     if kind is None:
         raise MalformedPayloadError("the batch has an operation this version does not know")
@@ -209,9 +204,7 @@ def _options_of(command: _Command) -> WriteOptions:
     condition: Condition | None = None
     if command.HasField("condition"):
         message = command.condition
-        condition = make_tuple(
-            Condition, (tuple(message.mod_indexes[:]), message.absent, message.present)
-        )
+        condition = Condition(tuple(message.mod_indexes[:]), message.absent, message.present)
     in_session = command.in_session
     if not command.HasField("by_key"):
         return condition, decode_session_sequence(in_session) if in_session else None, lifetime
@@ -283,20 +276,18 @@ def decode_lifetime(message: _Store | _Command) -> Lifetime | None:
         raise MalformedPayloadError(
             f"invalid key lifetime: TTL of {ttl_ms} ms, session ID of {len(session)} bytes"
         )
-    return tuple.__new__(Lifetime, (ttl_ms, session))
+    return Lifetime(ttl_ms, session)
 
 
 def decode_transaction(message: _Transaction, dedup: Dedup | None = None) -> Transaction:
     """Convert a message to a Transaction. Raises MalformedPayloadError."""
     # A repeated field has no iterator of its own, and a slice is faster than the generic one.
-    fields = (
+    return Transaction(
         tuple(map(_decode_comparison, message.comparisons[:])),
         tuple(map(_decode_operation, message.success[:])),
         tuple(map(_decode_operation, message.failure[:])),
         dedup,
     )
-    transaction: Transaction = make_tuple(Transaction, fields)
-    return transaction
 
 
 def _decode_comparison(message: _Comparison) -> Comparison:
@@ -305,26 +296,21 @@ def _decode_comparison(message: _Comparison) -> Comparison:
     except KeyError as error:
         raise MalformedPayloadError(f"a comparison this version does not know: {error}") from None
     operand = message.value if target is _VALUE else message.number
-    fields = message.key, target, relation, operand, message.range_end
-    comparison: Comparison = make_tuple(Comparison, fields)
-    return comparison
+    return Comparison(message.key, target, relation, operand, message.range_end)
 
 
 def _decode_operation(message: _Operation) -> Operation:
     kind = message.WhichOneof("operation")
-    operation: Operation
     if kind == "store":
         store = message.store
         value = None if store.keeps_value else store.value
-        operation = make_tuple(Put, (store.key, value, decode_lifetime(store), store.keeps_ends))
-    elif kind == "range":
+        return Put(store.key, value, decode_lifetime(store), store.keeps_ends)
+    if kind == "range":
         read = message.range
-        operation = make_tuple(Range, (read.key, read.range_end, read.revision))
-    elif kind == "delete_range":
+        return Range(read.key, read.range_end, read.revision)
+    if kind == "delete_range":
         deleted = message.delete_range
-        operation = make_tuple(DeleteRange, (deleted.key, deleted.range_end, deleted.limit))
-    elif kind == "transaction":
-        operation = decode_transaction(message.transaction)
-    else:
-        raise MalformedPayloadError("a transaction has an operation this version does not know")
-    return operation
+        return DeleteRange(deleted.key, deleted.range_end, deleted.limit)
+    if kind == "transaction":
+        return decode_transaction(message.transaction)
+    raise MalformedPayloadError("a transaction has an operation this version does not know")

@@ -12,7 +12,7 @@ import struct
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.fsm.commands import MAX_TTL_MS, SESSION_ID_BYTES, make_tuple
+from anchor.fsm.commands import MAX_TTL_MS, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedPayloadError
 from anchor.fsm.write_options import IdempotencyKey, Lifetime, SessionSequence
 
@@ -235,7 +235,7 @@ def read_writes(  # noqa: C901, PLR0912 - a call per write would be a measurable
             )
             if found != value_head or suffix_head != _IN_SESSION_HEAD:
                 break
-            dedup = make_tuple(SessionSequence, (session, sequence, kept, fingerprint))
+            dedup = SessionSequence(session, sequence, kept, fingerprint)
             writes.append((key, value or None, None, dedup))
         elif suffix_bytes == _TTL_BYTES:
             key, found, value, ttl_head, ttl_ms = unpack(batch, begin)
@@ -243,19 +243,18 @@ def read_writes(  # noqa: C901, PLR0912 - a call per write would be a measurable
                 break
             if not value:
                 break
-            writes.append((key, value, None, make_tuple(Lifetime, (ttl_ms, b""))))
+            writes.append((key, value, None, Lifetime(ttl_ms, b"")))
         elif suffix_bytes == _WITH_SESSION_BYTES:
             key, found, value, session_head, session = unpack(batch, begin)
             if found != value_head or session_head != _WITH_SESSION_HEAD or not value:
                 break
-            writes.append((key, value, None, make_tuple(Lifetime, (0, session))))
+            writes.append((key, value, None, Lifetime(0, session)))
         else:
             key, found, value, suffix_head, digest, tag, fingerprint = unpack(batch, begin)
             heads = found, suffix_head, tag
             if heads != (value_head, _BY_KEY_HEAD, FINGERPRINT_TAG) or not fingerprint:
                 break
-            dedup = make_tuple(IdempotencyKey, (digest, fingerprint, b""))
-            writes.append((key, value or None, None, dedup))
+            writes.append((key, value or None, None, IdempotencyKey(digest, fingerprint, b"")))
         begin += size
     return writes, begin
 

@@ -203,9 +203,7 @@ def decode_value(record: bytes) -> KeyValue:
     header = unpack_header(record)
     number = record[0]
     expiry = None if number <= FORMAT_WITH_REVISIONS else expiry_of(record)
-    fields = (record[_HEADER_BYTES[number] :], *header, expiry)
-    value: KeyValue = tuple.__new__(KeyValue, fields)  # twice as fast as KeyValue(...)
-    return value
+    return KeyValue(record[_HEADER_BYTES[number] :], *header, expiry)
 
 
 def expires(record: bytes) -> bool:
@@ -217,8 +215,8 @@ def expiry_of(record: bytes) -> Expiry:
     """Return the expiry of a record that has a TTL or a session."""
     if record[0] & ~EXPIRED_FLAG == FORMAT_WITH_TTL:
         ttl_ms, since_ms, due_ms = _TTL.unpack_from(record, HEADER_WITH_REVISIONS_BYTES)
-        return tuple.__new__(Expiry, (ttl_ms, since_ms, due_ms, b""))
-    return tuple.__new__(Expiry, (0, 0, 0, record[_SESSION_ID]))
+        return Expiry(ttl_ms, since_ms, due_ms, b"")
+    return Expiry(0, 0, 0, record[_SESSION_ID])
 
 
 def session_of(record: bytes) -> bytes:

@@ -23,7 +23,7 @@ from functools import cache, lru_cache
 from itertools import cycle
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from anchor.fsm.commands import SESSION_ID_BYTES, make_tuple
+from anchor.fsm.commands import SESSION_ID_BYTES
 from anchor.fsm.encoding.fast_path import varint
 from anchor.fsm.transaction import Comparison, Put, Range, Relation, Target, Transaction
 from anchor.fsm.write_options import Lifetime
@@ -191,7 +191,7 @@ def _decode_update(batch: bytes, begin: int, start: int, end: int) -> Transactio
     if options:
         if options[:-SESSION_ID_BYTES] != _SESSION_HEAD:
             return None
-        lifetime = make_tuple(Lifetime, (0, options[-SESSION_ID_BYTES:]))
+        lifetime = Lifetime(0, options[-SESSION_ID_BYTES:])
     elif _caches_layout():
         _cache_layout(batch, begin, start, parts)
     return _update(key, revision, batch[value_start:value_end], lifetime, reads=reads)
@@ -220,11 +220,8 @@ def _cache_layout(batch: bytes, begin: int, start: int, parts: UpdateParts) -> N
 def _update(
     key: bytes, revision: bytes, value: bytes, lifetime: Lifetime | None, *, reads: bool
 ) -> Transaction:
-    fields = (
-        (make_tuple(Comparison, (key, _MOD_REVISION, _EQUAL, number_of(revision), b"")),),
-        (make_tuple(Put, (key, value, lifetime, False)),),
-        (make_tuple(Range, (key, b"", 0)),) if reads else (),
-        None,
+    return Transaction(
+        (Comparison(key, _MOD_REVISION, _EQUAL, number_of(revision)),),
+        (Put(key, value, lifetime),),
+        (Range(key),) if reads else (),
     )
-    update: Transaction = make_tuple(Transaction, fields)
-    return update
