@@ -55,25 +55,25 @@ _TABLE = {
         ".client.compat .client.config.blocking .client.config.snapshot .client.core.elections "
         ".client.discovery.blocking .client.entries .client.iterators .client.lock "
         ".client.ticks.protocol .client.transactions .conventions.instances",
-    ".client.base_io": "http.client",
+    ".client.http.base_io": "http.client",
     ".client.client":
         ".client.config.blocking .client.config.guard .client.discovery.blocking "
         ".client.iterators .client.lock",
-    ".client.connections": "http.client",
-    ".client.core.arguments": "uuid",
+    ".client.http.connections": "http.client",
+    ".client.http.arguments": "uuid",
     ".client.core.callbacks": "inspect",
-    ".client.core.credentials": ".client.core.token_command",
+    ".client.http.credentials": ".client.http.token_command",
     ".client.core.operations":
         "copy .client.core.elections .client.core.lock_protocol .client.core.lock_queue "
         ".client.core.watch_resume",
-    ".client.core.operations.factories": ".client.ticks.protocol .client.ticks.schedule",
+    ".client.factories": ".client.ticks.protocol .client.ticks.schedule",
     ".client.core.operations.keys":
-        ".client.entries .client.history.points .client.items .client.transactions",
-    ".client.core.responses": "email.utils .client.core.old_nodes",
+        ".client.entries .client.history.points .client.core.items .client.transactions",
+    ".client.http.responses": "email.utils .client.http.old_nodes",
     ".client.entries": "datetime",
-    ".client.framing": "http.client",
+    ".client.http.framing": "http.client",
     ".client.history.reader": ".client.entries .client.history.points",
-    ".client.pool": ".client.hedging",
+    ".client.http.pool": ".client.http.hedging",
     ".client.sync_io": "http.client",
     ".agent.delivery.source":
         "copy .client.discovery.listing .conventions.instance_states .conventions.rollouts "

@@ -61,9 +61,8 @@ Implementation
 ==============
 
 The logic is written once, as coroutines in ``core/``. The blocking client (``client.py``) runs them
-over ``sync_io.py``, and the asyncio client over the I/O in ``aio/``. Both read responses with
-``base_io.py`` and ``framing.py``. ``compat.py`` keeps the module paths and names of earlier
-releases importable.
+over ``sync_io.py``, and the asyncio client over the I/O in ``aio/``. Both send their requests
+through ``http/``. ``compat.py`` keeps the module paths and names of earlier releases importable.
 """
 
 import sys as _sys
@@ -72,9 +71,7 @@ from anchor.client import compat
 from anchor.client.client import Client
 from anchor.client.config.blocking import Config
 from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
-from anchor.client.connections import ConnectionBroken
 from anchor.client.core.elections import Leader
-from anchor.client.core.log_index import LogIndex
 from anchor.client.discovery.blocking import Registration, Service
 from anchor.client.entries import Change, Difference, Entry, HistoryChange, KeyPage, ListedKey
 from anchor.client.errors import (
@@ -91,6 +88,8 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.client.http.connections import ConnectionBroken
+from anchor.client.http.log_index import LogIndex
 from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
 from anchor.client.ticks.protocol import Tick

@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 from anchor.client.config.blocking import Config
 from anchor.client.config.guard import Decryptor, Guard
 from anchor.client.core.callbacks import reject_async, synchronous
-from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
-from anchor.client.core.operations.factories import Factories
 from anchor.client.discovery.blocking import (
     FloorService,
     Registration,
     Service,
     close_registrations,
 )
-from anchor.client.endpoints import FROM_ENVIRONMENT, parse_endpoints
+from anchor.client.factories import Factories
+from anchor.client.http.credentials import find_credentials
+from anchor.client.http.endpoints import FROM_ENVIRONMENT, parse_endpoints
+from anchor.client.http.pool import ConnectionPool
 from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
-from anchor.client.pool import ConnectionPool
 from anchor.client.sync_io import Closing, as_async_sleep, connect, connect_async, run_sync
 from anchor.conventions.defaults import INSTANCE_TTL_SECONDS, SERVICES_PREFIX
 
@@ -31,9 +31,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping
 
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate, K
-    from anchor.client.core.credentials import StrPath
     from anchor.client.entries import Difference, HistoryChange  # noqa: F401 - in a quoted base class
     from anchor.client.errors import ClientError
+    from anchor.client.http.credentials import StrPath
     from anchor.conventions.instances import Instance
 
 P = ParamSpec("P")
@@ -103,7 +103,7 @@ class Client(Closing):
 
     ``ca`` is the CA certificate file for verifying nodes. The client authenticates with ``token``,
     ``token_file``, the output of the shell command ``token_command``, or a client certificate in
-    ``cert`` and ``key``. See :mod:`anchor.client.core.credentials` for the defaults.
+    ``cert`` and ``key``. See :mod:`anchor.client.http.credentials` for the defaults.
     """
 
     def __init__(  # noqa: PLR0913 - the client's options

@@ -9,24 +9,26 @@ from __future__ import annotations
 
 import sys
 
-from anchor.client import base_io, connections, framing, hedging, pool, sync_io
+from anchor.client import sync_io
 from anchor.client.core import attempts, backoff, lock_queue, retry
 from anchor.client.discovery import plan
+from anchor.client.http import base_io, connections, framing, hedging, pool
 
 _PREFIX = "anchor.client."
 
 MOVED_MODULES = {
-    "addresses": "core.resolver",
+    "addresses": "http.resolver",
     "aio.awaitable": "core.awaitable",
-    "aio.framing": "framing",
+    "aio.framing": "http.framing",
     "aio.history": "aio.iterators",
     "aio.items": "aio.iterators",
     "aio.paging": "aio.iterators",
     "aio.sockets": "aio.connection",
     "aio.ticks": "aio.iterators",
     "aio.watch": "aio.iterators",
-    "answers": "core.responses",
+    "answers": "http.responses",
     "asking": "core.operations",
+    "base_io": "http.base_io",
     "blocking": "sync_io",
     "config.callbacks": "config.follower",
     "config.prober": "config.follower",
@@ -34,20 +36,35 @@ MOVED_MODULES = {
     "config.threads": "config.blocking",
     "config.tree": "config.snapshot",
     "config.view": "config.mirror",
+    "connections": "http.connections",
+    "core.arguments": "http.arguments",
+    "core.credentials": "http.credentials",
+    "core.fork_safety": "http.fork_safety",
     "core.idempotent_writes": "core.sessions",
+    "core.log_index": "http.log_index",
     "core.members": "core.operations.cluster",
-    "credentials": "core.credentials",
+    "core.old_nodes": "http.old_nodes",
+    "core.operations.factories": "factories",
+    "core.resolver": "http.resolver",
+    "core.responses": "http.responses",
+    "core.token_file": "http.token_file",
+    "credentials": "http.credentials",
     "discovery.keeper": "discovery.manager",
     "elections": "core.elections",
-    "forking": "core.fork_safety",
+    "endpoints": "http.endpoints",
+    "forking": "http.fork_safety",
+    "framing": "http.framing",
+    "hedging": "http.hedging",
     "history.blocking": "iterators",
     "history.changes": "entries",
     "history.queries": "history.reader",
     "holding": "core.lock_protocol",
+    "items": "core.items",
     "items.blocking": "iterators",
-    "items.reader": "items",
+    "items.reader": "core.items",
     "members": "core.operations.cluster",
     "paging": "iterators",
+    "pool": "http.pool",
     "retrying": "core.retry",
     "sessions": "core.sessions",
     "sockets": "sync_io",

@@ -8,16 +8,16 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS
 from anchor.client.core.retry import RetryingCaller, TimeBudget
-from anchor.client.endpoints import Endpoints
 from anchor.client.errors import Refused
-from anchor.client.pool import ConnectionPool
+from anchor.client.http.endpoints import Endpoints
+from anchor.client.http.pool import ConnectionPool
+from anchor.client.http.resolver import LOOKUP_WAIT_SECONDS
 from anchor.client.sync_io import Download, as_async_sleep, run_sync
 
 if TYPE_CHECKING:
     from anchor.client.client import Client
-    from anchor.client.connections import Connection, Request
+    from anchor.client.http.connections import Connection, Request
 
 RETRY_SECONDS = 0.25  # Unused, but the name is released.
 

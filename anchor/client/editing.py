@@ -6,11 +6,11 @@ import json
 from base64 import b64encode
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.client.connections import Request
-from anchor.client.core.arguments import message_headers
-from anchor.client.core.responses import json_object, parsing
 from anchor.client.entries import entry_of, path_of
 from anchor.client.errors import PreconditionFailed, Refused
+from anchor.client.http.arguments import message_headers
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import json_object, parsing
 
 if TYPE_CHECKING:
     from anchor.client.client import Client

@@ -6,14 +6,14 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal
 
-from anchor.client.core.arguments import path_of as path_of  # noqa: PLC0414 - released here
-from anchor.client.core.log_index import LogIndex
-from anchor.client.core.responses import bytes_of as bytes_of  # noqa: PLC0414 - released here
-from anchor.client.core.responses import json_object, parsing, revision_of
+from anchor.client.http.arguments import path_of as path_of  # noqa: PLC0414 - released here
+from anchor.client.http.log_index import LogIndex
+from anchor.client.http.responses import bytes_of as bytes_of  # noqa: PLC0414 - released here
+from anchor.client.http.responses import json_object, parsing, revision_of
 from anchor.conventions.messages import split_run
 
 if TYPE_CHECKING:
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
 
 
 def _uncompared_field() -> int:

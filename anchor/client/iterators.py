@@ -9,17 +9,17 @@ import contextlib
 import threading
 from typing import TYPE_CHECKING, Generic, Protocol, Self, TypeVar
 
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.entries import Change, Entry
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 from anchor.client.sync_io import Closing, run_sync
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from anchor.client.core.elections import Leader  # noqa: F401 - in a quoted base class
+    from anchor.client.core.items import ItemReader
     from anchor.client.core.watch_resume import EventSource, ResumingWatch
     from anchor.client.history.reader import PageReader
-    from anchor.client.items import ItemReader
     from anchor.client.ticks.protocol import Tick, TickProtocol
 
 T = TypeVar("T")

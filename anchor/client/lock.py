@@ -5,11 +5,11 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, Literal, Self
 
-from anchor.client.core.arguments import to_bytes
 from anchor.client.core.callbacks import synchronous
 from anchor.client.core.elections import leader_of
-from anchor.client.core.fork_safety import detect_fork, prepare_for_threads, reset_after_fork
 from anchor.client.core.lock_protocol import Held
+from anchor.client.http.arguments import to_bytes
+from anchor.client.http.fork_safety import detect_fork, prepare_for_threads, reset_after_fork
 from anchor.client.iterators import Leaders
 from anchor.client.sync_io import run_sync
 

@@ -6,16 +6,16 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
-from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, parsing, read_grants_in, revision_of
 from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.errors import Refused
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import json_object, parsing, read_grants_in, revision_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from anchor.client.client import Client
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
 
 
 def page_request(route: str, consistency: str, **parameters: bytes | int | None) -> Request:

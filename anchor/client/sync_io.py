@@ -15,20 +15,20 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from anchor.client.base_io import BaseConnection, BaseSocket, Stream
 from anchor.client.clock import clock
-from anchor.client.connections import INTERIM_STATUSES, is_readable
-from anchor.client.core.credentials import open_connection
-from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
-from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
+from anchor.client.http.base_io import BaseConnection, BaseSocket, Stream
+from anchor.client.http.connections import INTERIM_STATUSES, is_readable
+from anchor.client.http.credentials import open_connection
+from anchor.client.http.endpoints import host_and_port
+from anchor.client.http.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Coroutine
 
-    from anchor.client.connections import Request
-    from anchor.client.core.credentials import Credentials
+    from anchor.client.http.connections import Request
+    from anchor.client.http.credentials import Credentials
 
 T = TypeVar("T")
 

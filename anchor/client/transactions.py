@@ -20,13 +20,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
-from anchor.client.core.arguments import check_seconds, to_bytes, to_revision, wrong_type
-from anchor.client.core.log_index import LogIndex
-from anchor.client.core.responses import json_object, parsing
 from anchor.client.entries import Entry, bytes_of, entry_in
+from anchor.client.http.arguments import check_seconds, to_bytes, to_revision, wrong_type
+from anchor.client.http.log_index import LogIndex
+from anchor.client.http.responses import json_object, parsing
 
 if TYPE_CHECKING:
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
 
     Json: TypeAlias = Mapping[str, Any]
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from anchor.client import aio
     from anchor.client.core.operations import Operations
     from anchor.client.core.watch_resume import ResumingWatch
-    from anchor.client.pool import ConnectionPool
+    from anchor.client.http.pool import ConnectionPool
 
 
 class Clients:

@@ -14,14 +14,14 @@ import ssl
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client.clock import clock
-from anchor.client.connections import Request, describe_error
-from anchor.client.endpoints import host_and_port
+from anchor.client.http.connections import Request, describe_error
+from anchor.client.http.endpoints import host_and_port
 from anchor.client.sync_io import Connection, open_socket, run_sync
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
 
 REQUEST_SECONDS = 2.0
 _HEADERS = {"Content-Type": "application/json"}

@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.client.core.fork_safety import reset_after_fork
+from anchor.client.http.fork_safety import reset_after_fork
 from anchor.testing import probe
 from anchor.testing.errors import ServerError
 from anchor.testing.server import interpreter

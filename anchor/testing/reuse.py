@@ -21,7 +21,7 @@ from weakref import WeakKeyDictionary
 from anchor.client import ClientError, ConfigSnapshot
 from anchor.client.config import blocking
 from anchor.client.config.mirror import Mirror, tree_of
-from anchor.client.endpoints import host_and_port
+from anchor.client.http.endpoints import host_and_port
 from anchor.testing import probe
 from anchor.testing.cluster import HOST, Cluster
 from anchor.testing.errors import ServerError

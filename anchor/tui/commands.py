@@ -16,7 +16,7 @@ from anchor.tui.widgets import ConfirmDialog
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.client.core.log_index import LogIndex
+    from anchor.client.http.log_index import LogIndex
     from anchor.tui.model.client import DashboardClient
     from anchor.tui.model.cluster import Cluster
     from anchor.tui.views.context import ViewContext

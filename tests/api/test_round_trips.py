@@ -20,10 +20,10 @@ from anchor.api.store import with_authorization
 from anchor.cli.commands import dispatch
 from anchor.cli.parse import parse_command_line
 from anchor.client import Client, aio
-from anchor.client.connections import Response
 from anchor.client.discovery.manager import RegistrationManager
 from anchor.client.discovery.plan import DesiredState, RegistrationState
-from anchor.client.pool import ConnectionPool
+from anchor.client.http.connections import Response
+from anchor.client.http.pool import ConnectionPool
 from anchor.client.sync_io import run_sync
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd import lock_pb2

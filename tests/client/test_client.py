@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 
 from anchor.api.http.target import path_form
 from anchor.client import Client, ClientError, CommitUnknown, NoLeader, Refused, Unreachable
-from anchor.client.connections import Request
 from anchor.client.core.backoff import BACKOFF_SECONDS, MAX_BACKOFF_SECONDS
 from anchor.client.download import open_download
+from anchor.client.http.connections import Request
 from anchor.settings import split_address
 from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, json_reply, problem
 from tests.support.stopwatch import Stopwatch

@@ -25,7 +25,7 @@ from tests.support.stopwatch import Stopwatch
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.client.connections import Request, Response
+    from anchor.client.http.connections import Request, Response
     from tests.client.fakes import RecordedSleep
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
@@ -213,7 +213,7 @@ def test_hanging_discovery_does_not_fail_the_call(monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_response_that_arrives_during_a_failing_liveness_check_is_used(monkeypatch):
-    monkeypatch.setattr("anchor.client.pool.SILENCE_SECONDS", 0.01)
+    monkeypatch.setattr("anchor.client.http.pool.SILENCE_SECONDS", 0.01)
     monkeypatch.setattr("anchor.client.core.retry.DISCOVERY_TIMEOUT_SECONDS", 2)
     checked = Event()
 

@@ -7,7 +7,8 @@ import pickle
 import pytest
 
 import anchor.client
-from anchor.client import BadCredentials, Client, ClientError, Refused, Unreachable, connections
+from anchor.client import BadCredentials, Client, ClientError, Refused, Unreachable
+from anchor.client.http import connections
 from tests.client.fakes import Act, FakeNode, Reply, problem
 
 CALLS = [

@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client import Client, Refused, Unreachable, pool
-from anchor.client.connections import Request
+from anchor.client import Client, Refused, Unreachable
 from anchor.client.core import retry
 from anchor.client.download import open_download
+from anchor.client.http import pool
+from anchor.client.http.connections import Request
 from tests.client.fake_cluster import FakeEntry
 from tests.client.fakes import (
     Act,

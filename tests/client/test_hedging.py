@@ -6,7 +6,8 @@ import threading
 
 import pytest
 
-from anchor.client import Client, CommitUnknown, Unreachable, pool
+from anchor.client import Client, CommitUnknown, Unreachable
+from anchor.client.http import pool
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, problem
 
 NO_LEADER = problem(503, "no_leader", retryable=True)

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.client import Client, Unreachable
-from anchor.client.connections import Request
 from anchor.client.core import retry
-from anchor.client.core.resolver import Name
 from anchor.client.download import open_download
+from anchor.client.http.connections import Request
+from anchor.client.http.resolver import Name
 from anchor.settings import split_address
 from tests.client.fakes import FakeNode, Reply
 

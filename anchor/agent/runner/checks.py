@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote_to_bytes, urlsplit
 from anchor.agent.runner.command import CommandError, describe_exit, require_shell
 from anchor.agent.runner.run import Run
 from anchor.client.clock import clock
-from anchor.client.core.credentials import Credentials, is_not_tls
+from anchor.client.http.credentials import Credentials, is_not_tls
 from anchor.client.sync_io import Connection, open_socket, run_sync
 
 if TYPE_CHECKING:

@@ -28,8 +28,8 @@ from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import table
 from anchor.cli.terminal.progress import Progress
 from anchor.cli.terminal.streams import file_size, is_standard_output, open_input, open_output
-from anchor.client.connections import Request
 from anchor.client.download import open_download
+from anchor.client.http.connections import Request
 from anchor.conventions.text import counted, printable
 from anchor.conventions.units import format_size
 from anchor.etcd.snapshot.bbolt import HEAD_BYTES, is_bbolt

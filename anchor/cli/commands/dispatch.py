@@ -26,8 +26,8 @@ from anchor.client import (
     Refused,
     Unreachable,
 )
-from anchor.client.core.responses import UPGRADING
 from anchor.client.history.reader import search_listener
+from anchor.client.http.responses import UPGRADING
 from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:

@@ -157,7 +157,7 @@ def allowed_hosts(text: str) -> tuple[str, ...]:
 
 def endpoints(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated ``host:port`` addresses or HTTP(S) URLs."""
-    from anchor.client.endpoints import parse_endpoint  # noqa: PLC0415 - a node does not need it
+    from anchor.client.http.endpoints import parse_endpoint  # noqa: PLC0415 - a node does not need it
 
     if not (unique := _parse_unique(text, parse_endpoint)):
         raise ValueError("no endpoint specified; use HOST:PORT, separated by commas")

@@ -15,9 +15,9 @@ from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.progress import StatusLine, progress_bar
 from anchor.client import ClientError, Refused
-from anchor.client.connections import Request
-from anchor.client.core.responses import json_object
 from anchor.client.download import open_download
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import json_object
 from anchor.client.partial_listing import page_request, readable_pages
 from anchor.conventions.text import counted
 

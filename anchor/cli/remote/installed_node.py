@@ -21,8 +21,8 @@ from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.parse.actions import RunDashboard, RunSubcommand
 from anchor.cli.parse.sources import installed_node_sources
 from anchor.cli.terminal.errors import print_note
-from anchor.client.core.credentials import VARIABLES, Credentials
 from anchor.client.errors import BadCredentials
+from anchor.client.http.credentials import VARIABLES, Credentials
 from anchor.conventions.addresses import split_address
 from anchor.security.names import ADMIN_TOKEN_FILE, find_default_directory
 

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from anchor.client import Refused
-from anchor.client.connections import Request
-from anchor.client.core.resolver import name_of
-from anchor.client.core.responses import PARSE_ERRORS, json_object
-from anchor.client.endpoints import host_and_port
+from anchor.client.http.connections import Request
+from anchor.client.http.endpoints import host_and_port
+from anchor.client.http.resolver import name_of
+from anchor.client.http.responses import PARSE_ERRORS, json_object
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.client import Client
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
 
 
 def fetch(client: Client, route: str, **parameters: str | bytes | int | None) -> dict[str, Any]:

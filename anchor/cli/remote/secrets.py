@@ -15,8 +15,8 @@ from anchor.cli.options.options import ALLOW_PLAIN_SWITCH
 from anchor.cli.terminal.errors import SecretError
 from anchor.cli.terminal.output import ERROR, PRECONDITION_FAILED
 from anchor.client import Refused
-from anchor.client.connections import JSON_CONTENT, ReadOnlyRequest
-from anchor.client.core.responses import UPGRADING
+from anchor.client.http.connections import JSON_CONTENT, ReadOnlyRequest
+from anchor.client.http.responses import UPGRADING
 from anchor.client.sync_io import run_sync
 from anchor.client.transactions import Key, outcome_of
 from anchor.conventions.effects import Effect

@@ -19,8 +19,8 @@ from urllib.parse import urlencode
 from anchor.cli.options.options import switch
 from anchor.client import Refused
 from anchor.client.core.lock_queue import limit_key
-from anchor.client.core.responses import PARSE_ERRORS, UPGRADING, is_transient
 from anchor.client.entries import bytes_of, next_key_in
+from anchor.client.http.responses import PARSE_ERRORS, UPGRADING, is_transient
 from anchor.client.ticks.protocol import KEY_SUFFIX, Record
 from anchor.conventions import instance_states
 from anchor.conventions.rollouts import parse_record

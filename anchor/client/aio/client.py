@@ -13,26 +13,26 @@ from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.tasks import shielded
 from anchor.client.config.aio import Config
 from anchor.client.config.guard import Decryptor, Guard
-from anchor.client.core.credentials import find_credentials
 from anchor.client.core.operations import TIMEOUT_SECONDS
-from anchor.client.core.operations.factories import Factories
 from anchor.client.discovery.aio import FloorService, Registration, Service, close_registrations
 from anchor.client.discovery.handles import TTL_SECONDS
-from anchor.client.endpoints import FROM_ENVIRONMENT, parse_endpoints
 from anchor.client.entries import Difference, HistoryChange
 from anchor.client.errors import Unreachable
-from anchor.client.pool import ConnectionPool
+from anchor.client.factories import Factories
+from anchor.client.http.credentials import find_credentials
+from anchor.client.http.endpoints import FROM_ENVIRONMENT, parse_endpoints
+from anchor.client.http.pool import ConnectionPool
 from anchor.conventions.instances import PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping
 
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate, K
-    from anchor.client.connections import Request, Response
-    from anchor.client.core.credentials import StrPath
     from anchor.client.core.operations import Send
     from anchor.client.core.retry import TimeBudget
     from anchor.client.errors import ClientError
+    from anchor.client.http.connections import Request, Response
+    from anchor.client.http.credentials import StrPath
     from anchor.conventions.instances import Instance
 
 MAX_CONCURRENT_CALLS = 100

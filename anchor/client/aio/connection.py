@@ -15,20 +15,20 @@ from selectors import EVENT_READ, EVENT_WRITE
 from typing import TYPE_CHECKING
 
 from anchor.client.aio.readiness import is_ready, set_result
-from anchor.client.base_io import BaseConnection, BaseSocket
 from anchor.client.clock import clock
-from anchor.client.core.credentials import open_connection
-from anchor.client.core.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
-from anchor.client.endpoints import host_and_port
+from anchor.client.http.base_io import BaseConnection, BaseSocket
+from anchor.client.http.credentials import open_connection
+from anchor.client.http.endpoints import host_and_port
+from anchor.client.http.resolver import LOOKUP_WAIT_SECONDS, connect_to_first, name_of
 from anchor.client.sync_io import close_abandoned_socket
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from anchor.client.connections import Request
-    from anchor.client.core.credentials import Credentials
-    from anchor.client.core.resolver import Resolution
+    from anchor.client.http.connections import Request
+    from anchor.client.http.credentials import Credentials
+    from anchor.client.http.resolver import Resolution
 
 _RECEIVE_BYTES = 1 << 18
 

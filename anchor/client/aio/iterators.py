@@ -14,9 +14,9 @@ from anchor.client.iterators import BaseHistory
 if TYPE_CHECKING:
     from datetime import datetime
 
+    from anchor.client.core.items import ItemReader
     from anchor.client.core.watch_resume import EventSource, ResumingWatch
     from anchor.client.history.reader import PageReader
-    from anchor.client.items import ItemReader
     from anchor.client.iterators import Source
     from anchor.client.ticks.protocol import Tick, TickProtocol
 

@@ -13,11 +13,11 @@ from weakref import WeakValueDictionary
 from anchor.client.aio.iterators import Leaders
 from anchor.client.aio.tasks import shielded, start_task
 from anchor.client.clock import clock
-from anchor.client.core.arguments import to_bytes
 from anchor.client.core.awaitable import ContextCoroutine
 from anchor.client.core.callbacks import run_callback
 from anchor.client.core.elections import leader_of
 from anchor.client.core.lock_protocol import Held
+from anchor.client.http.arguments import to_bytes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Generator

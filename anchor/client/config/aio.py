@@ -14,8 +14,8 @@ from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror
 from anchor.client.config.snapshot import K
 from anchor.client.core.awaitable import AsyncClosing
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.errors import ClientError
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -22,23 +22,23 @@ from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.config.snapshot import K
 from anchor.client.core.callbacks import reject_async, synchronous
-from anchor.client.core.fork_safety import (
+from anchor.client.errors import ClientError
+from anchor.client.http.fork_safety import (
     call_after_fork,
     call_in_uwsgi_worker,
     detect_fork,
     is_uwsgi_parent,
     prepare_for_threads,
 )
-from anchor.client.errors import ClientError
-from anchor.client.pool import ConnectionPool
+from anchor.client.http.pool import ConnectionPool
 from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
 
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
-    from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
+    from anchor.client.http.credentials import Credentials
     from anchor.client.sync_io import Connection
 
 CATCH_UP_SECONDS = 1.0

@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from anchor.client.core.responses import is_transient
 from anchor.client.errors import BadCredentials, ClientError, NoLeader, Refused, Unreachable
 from anchor.client.history.reader import log_reader
+from anchor.client.http.responses import is_transient
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration
 

@@ -22,10 +22,10 @@ from anchor.client.config import fallback
 from anchor.client.config.follower import Follower, read_tree
 from anchor.client.config.mirror import tree_of
 from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, K, TreeBuilder
-from anchor.client.core.arguments import to_bytes
 from anchor.client.core.backoff import Delays
 from anchor.client.core.callbacks import check_callable
 from anchor.client.errors import ClientError, DecryptionError, InvalidConfig, NoLeader
+from anchor.client.http.arguments import to_bytes
 from anchor.conventions.text import is_encrypted
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from anchor.client.clock import clock
 from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, K
-from anchor.client.core.arguments import check_seconds, to_bytes, to_revision
-from anchor.client.core.responses import is_transient
 from anchor.client.errors import BadCredentials, ConfigTimeout
+from anchor.client.http.arguments import check_seconds, to_bytes, to_revision
+from anchor.client.http.responses import is_transient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView

@@ -7,19 +7,19 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import (
+from anchor.client.core.backoff import OVERLOAD_SECONDS, Backoff, Delays
+from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
+from anchor.client.http.connections import (
     Request,
     RetrySafety,
 )
-from anchor.client.core.backoff import OVERLOAD_SECONDS, Backoff, Delays
-from anchor.client.core.responses import (
+from anchor.client.http.responses import (
     SessionLost,
     TryAgain,
     is_overload,
     may_be_stalled,
     more_informative,
 )
-from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
 from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:

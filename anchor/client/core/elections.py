@@ -6,17 +6,17 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.client.core.responses import is_transient
 from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import ClientError, Compacted
+from anchor.client.http.responses import is_transient
 
 if TYPE_CHECKING:
-    from anchor.client.connections import Stream
     from anchor.client.core.backoff import Backoff
     from anchor.client.core.lock_queue import LockQueue
     from anchor.client.core.retry import RetryingCaller
     from anchor.client.core.watch_resume import ResumingWatch
     from anchor.client.entries import Entry
+    from anchor.client.http.connections import Stream
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,10 +31,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
-from anchor.client.connections import JSON_CONTENT, Request
-from anchor.client.core.arguments import check_seconds, to_bytes, to_wait
 from anchor.client.core.callbacks import check_callable
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
 from anchor.client.core.lock_queue import (
     GONE,
     HOLDING,
@@ -44,10 +41,13 @@ from anchor.client.core.lock_queue import (
     check_limit,
     limit_key,
 )
-from anchor.client.core.responses import SessionLost, is_session_lost, is_transient
 from anchor.client.core.retry import TimeBudget
 from anchor.client.core.sessions import open_session
 from anchor.client.errors import ClientError, Locked, Refused
+from anchor.client.http.arguments import check_seconds, to_bytes, to_wait
+from anchor.client.http.connections import JSON_CONTENT, Request
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
+from anchor.client.http.responses import SessionLost, is_session_lost, is_transient
 from anchor.client.transactions import Key, outcome_of
 from anchor.conventions.defaults import LOCK_TTL_SECONDS
 

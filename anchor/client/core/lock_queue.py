@@ -21,9 +21,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlencode
 
 from anchor.client.clock import clock
-from anchor.client.connections import Request
-from anchor.client.core.arguments import to_bytes
-from anchor.client.core.responses import (
+from anchor.client.core.retry import TimeBudget
+from anchor.client.entries import bytes_of, entry_of, page_of, path_of
+from anchor.client.errors import Compacted, Refused, Unreachable
+from anchor.client.http.arguments import to_bytes
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import (
     PARSE_ERRORS,
     UPGRADING,
     json_object,
@@ -31,15 +34,12 @@ from anchor.client.core.responses import (
     parsing,
     revision_of,
 )
-from anchor.client.core.retry import TimeBudget
-from anchor.client.entries import bytes_of, entry_of, page_of, path_of
-from anchor.client.errors import Compacted, Refused, Unreachable
 from anchor.conventions.defaults import MAX_LOCK_HOLDERS
 
 if TYPE_CHECKING:
-    from anchor.client.connections import Response
     from anchor.client.core.retry import Caller
     from anchor.client.entries import Entry, ListedKey
+    from anchor.client.http.connections import Response
 
 MAX_LIMIT = MAX_LOCK_HOLDERS
 

@@ -1,7 +1,7 @@
 """Retries a request across endpoints, under one deadline, until it has a final response.
 
-Reads and deduplicated writes (:class:`~anchor.client.connections.RetrySafety`) are retried after
-any failure, by these rules:
+Reads and deduplicated writes (:class:`~anchor.client.http.connections.RetrySafety`) are retried
+after any failure, by these rules:
 
 - While there are other endpoints, one gets at most ATTEMPT_FRACTION of the remaining time. An
   endpoint that also fails a liveness check is abandoned after 1.5 s.
@@ -29,14 +29,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.client.clock import clock
-from anchor.client.connections import (
-    ConnectionBroken,
-    NotHTTP,
-    NotResolved,
-    NotSent,
-    Request,
-    RetrySafety,
-)
 from anchor.client.core.attempts import (
     ATTEMPT_FRACTION,
     KEY_RETRY_SECONDS,
@@ -51,7 +43,17 @@ from anchor.client.core.failover import (
     STREAM_RESULT_SECONDS,
     Failover,
 )
-from anchor.client.core.responses import (
+from anchor.client.errors import BadCredentials, ClientError, Refused, Unreachable
+from anchor.client.http.connections import (
+    ConnectionBroken,
+    NotHTTP,
+    NotResolved,
+    NotSent,
+    Request,
+    RetrySafety,
+)
+from anchor.client.http.pool import SILENCE_SECONDS
+from anchor.client.http.responses import (
     SessionLost,
     TryAgain,
     check_response,
@@ -59,17 +61,15 @@ from anchor.client.core.responses import (
     json_object,
     rejects_key_in_query,
 )
-from anchor.client.errors import BadCredentials, ClientError, Refused, Unreachable
-from anchor.client.pool import SILENCE_SECONDS
 from anchor.conventions.key_paths import is_normalized, path_form
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Awaitable, Callable, Sequence
 
-    from anchor.client.connections import Response
-    from anchor.client.endpoints import Endpoints
-    from anchor.client.pool import ConnectionPool
+    from anchor.client.http.connections import Response
+    from anchor.client.http.endpoints import Endpoints
+    from anchor.client.http.pool import ConnectionPool
 
 OVERLOAD_MEMORY_SECONDS = 5.0
 """For this long after a report of overload, a slow response is no reason for hedging."""

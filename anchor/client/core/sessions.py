@@ -22,24 +22,24 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import JSON_CONTENT, Request
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
-from anchor.client.core.responses import (
+from anchor.client.core.retry import TimeBudget
+from anchor.client.errors import ClientError, NoLeader, Refused, Unreachable
+from anchor.client.http.connections import JSON_CONTENT, Request
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
+from anchor.client.http.responses import (
     UPGRADING,
     SessionLost,
     is_session_limit,
     json_object,
     not_anchor,
 )
-from anchor.client.core.retry import TimeBudget
-from anchor.client.errors import ClientError, NoLeader, Refused, Unreachable
 from anchor.conventions.effects import Effect
 from anchor.conventions.protocols import SESSIONS_PROTOCOL
 
 if TYPE_CHECKING:
-    from anchor.client.connections import Response
     from anchor.client.core.backoff import Backoff
     from anchor.client.core.retry import Caller, RetryingCaller
+    from anchor.client.http.connections import Response
 
 DEDUPLICATION_PROTOCOL = SESSIONS_PROTOCOL
 """The first ``protocol_version`` with idempotency keys.

@@ -24,18 +24,18 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 from urllib.parse import urlencode
 
 from anchor.client.clock import clock
-from anchor.client.connections import Request
 from anchor.client.core.callbacks import run_callback
-from anchor.client.core.responses import PARSE_ERRORS, is_transient, not_anchor, revision_of
 from anchor.client.core.retry import TimeBudget
 from anchor.client.entries import Change, change_of
 from anchor.client.errors import ClientError, Refused, Unreachable
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import PARSE_ERRORS, is_transient, not_anchor, revision_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from anchor.client.connections import Response, Stream
     from anchor.client.core.retry import RetryingCaller
+    from anchor.client.http.connections import Response, Stream
 
 MAX_SILENCE_SECONDS = 12.0
 """The initial silence limit. A healthy node sends something at least every 5 seconds."""

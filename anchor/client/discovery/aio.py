@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from anchor.client.config.aio import LOOP_ENDED, Config, TaskRuntime
 from anchor.client.config.mirror import sleep
 from anchor.client.core.awaitable import AsyncClosing, AwaitsToSelf
-from anchor.client.core.fork_safety import call_after_fork, detect_fork
 from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 from anchor.client.errors import ClientError
+from anchor.client.http.fork_safety import call_after_fork, detect_fork
 
 if TYPE_CHECKING:
     from anchor.client.config.snapshot import ConfigUpdate

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 
 from anchor.client.clock import clock
 from anchor.client.config.blocking import Config, Stopped, ThreadRuntime
-from anchor.client.core.fork_safety import call_after_fork, detect_fork, reset_after_fork
 from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
+from anchor.client.http.fork_safety import call_after_fork, detect_fork, reset_after_fork
 from anchor.client.sync_io import Closing, run_sync
 
 if TYPE_CHECKING:
     from anchor.client.config.snapshot import ConfigUpdate
-    from anchor.client.core.credentials import Credentials
     from anchor.client.core.operations import Operations
+    from anchor.client.http.credentials import Credentials
 
 _managers: dict[tuple[Operations[Any], float], _ThreadManager] = {}
 

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from anchor.client.clock import clock
 from anchor.client.config.mirror import ConfigView, tree_of
-from anchor.client.core.arguments import check_seconds, wrong_type
 from anchor.client.core.callbacks import check_callable
-from anchor.client.core.fork_safety import detect_fork
 from anchor.client.core.sessions import MAX_TTL_SECONDS
 from anchor.client.discovery.manager import log
 from anchor.client.discovery.plan import DesiredState, RegistrationState
 from anchor.client.errors import ConfigTimeout
+from anchor.client.http.arguments import check_seconds, wrong_type
+from anchor.client.http.fork_safety import detect_fork
 from anchor.conventions import instance_states, instances
 from anchor.conventions.instance_states import FAILING, HEALTHY, StateRecord
 from anchor.settings import MAX_MESSAGE_BYTES

@@ -15,11 +15,11 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, parsing
 from anchor.client.entries import bytes_of
 from anchor.client.errors import Refused
 from anchor.client.history.reader import log_reader
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import json_object, parsing
 from anchor.conventions import floor, instances
 from anchor.conventions.instance_states import (
     HEALTHY,

@@ -27,18 +27,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import JSON_CONTENT, ReadOnlyRequest, Request
-from anchor.client.core.arguments import message_headers
 from anchor.client.core.backoff import Delays, jittered
-from anchor.client.core.fork_safety import reset_after_fork
-from anchor.client.core.responses import (
-    SESSION_LOST,
-    is_overload,
-    is_session_lost,
-    is_transient,
-    json_object,
-    parsing,
-)
 from anchor.client.core.retry import TimeBudget
 from anchor.client.core.sessions import Session, open_session
 from anchor.client.discovery.plan import (
@@ -49,6 +38,17 @@ from anchor.client.discovery.plan import (
     StoredKey,
 )
 from anchor.client.errors import BadCredentials, ClientError, Refused
+from anchor.client.http.arguments import message_headers
+from anchor.client.http.connections import JSON_CONTENT, ReadOnlyRequest, Request
+from anchor.client.http.fork_safety import reset_after_fork
+from anchor.client.http.responses import (
+    SESSION_LOST,
+    is_overload,
+    is_session_lost,
+    is_transient,
+    json_object,
+    parsing,
+)
 from anchor.client.transactions import Key, outcome_of
 from anchor.conventions.instance_states import LOST, REFRESH_SECONDS, state_keys, state_prefix
 
@@ -56,8 +56,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from anchor.client.config.mirror import Runtime
-    from anchor.client.connections import Response
     from anchor.client.core.retry import Caller
+    from anchor.client.http.connections import Response
     from anchor.client.transactions import Json
 
 WAIT_SECONDS = 2.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 from typing import TypeAlias
 
-from anchor.client.core.arguments import to_revision, wrong_type
+from anchor.client.http.arguments import to_revision, wrong_type
 from anchor.conventions.points import (
     CLOCK_SKEW_MS,
     MAX_LENGTH,

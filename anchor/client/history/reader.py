@@ -11,18 +11,18 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
 from urllib.parse import urlencode
 
-from anchor.client.connections import Request
-from anchor.client.core.arguments import to_bytes, to_int, to_revision
-from anchor.client.core.responses import UPGRADING, json_object, not_anchor, parsing
 from anchor.client.entries import HistoryChange, difference_in, logged_change_in
 from anchor.client.errors import Refused
 from anchor.client.history.points import Point, to_point
+from anchor.client.http.arguments import to_bytes, to_int, to_revision
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import UPGRADING, json_object, not_anchor, parsing
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from anchor.client.connections import Response
     from anchor.client.entries import Difference  # noqa: F401 - in a quoted base class
+    from anchor.client.http.connections import Response
 
 T = TypeVar("T")
 Call: TypeAlias = "Callable[[Request], Awaitable[Response]]"

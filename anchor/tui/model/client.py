@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client import Client, Refused, Unreachable
-from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, not_anchor, parsing, revision_of
 from anchor.client.editing import save_edit
 from anchor.client.entries import HistoryChange, entry_of, page_of, path_of
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import json_object, not_anchor, parsing, revision_of
 from anchor.client.partial_listing import page_request, readable_page
 from anchor.client.sync_io import run_sync
 from anchor.tui.model.expiry import KeyExpiry, parse_expiry
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
     from anchor.client import Entry, KeyPage
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
 
 _BENCH_SILENCE_SECONDS = 15.0
 _MAX_LINE_BYTES = 1 << 20

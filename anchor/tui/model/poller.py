@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.client import Client, ClientError, Refused, Unreachable
 from anchor.client.core.backoff import Delays
-from anchor.client.core.responses import is_overload
+from anchor.client.http.responses import is_overload
 from anchor.tui.model.cluster import FailureCause
 from anchor.tui.model.status import Event, Status, parse_events, parse_status
 

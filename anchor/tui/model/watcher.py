@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.client import Client, ClientError, Compacted, Refused
 from anchor.client.core.backoff import Delays
-from anchor.client.core.responses import UPGRADING
+from anchor.client.http.responses import UPGRADING
 
 if TYPE_CHECKING:
     from collections.abc import Callable

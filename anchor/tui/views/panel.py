@@ -9,7 +9,7 @@ import math
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.client import Refused
-from anchor.client.core.responses import PARSE_ERRORS, UPGRADING
+from anchor.client.http.responses import PARSE_ERRORS, UPGRADING
 from anchor.reports.lines import ItemLine
 from anchor.reports.lines import Style as LineStyle
 from anchor.tui.canvas import Canvas, Style

@@ -14,7 +14,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.remote import installed_node
 from anchor.cli.terminal import errors
-from anchor.client.core.credentials import VARIABLES
+from anchor.client.http.credentials import VARIABLES
 from anchor.security import pki_directory
 from anchor.security.names import set_default_directory
 from tests.api.serving import serving

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.client import pool
 from anchor.client.aio import Client
 from anchor.client.core import retry
+from anchor.client.http import pool
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
 from tests.client.replies import line, put, watch_reply
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import BadCredentials, Client, ClientError, Refused, Unreachable
-from anchor.client.connections import NotSent, exchange_error
-from anchor.client.core.credentials import find_credentials
+from anchor.client.http.connections import NotSent, exchange_error
+from anchor.client.http.credentials import find_credentials
 from anchor.security import names, pki_directory
 from tests.api.serving import Server, serving
 from tests.client.fakes import error_of

@@ -7,14 +7,14 @@ import time
 
 import pytest
 
-from anchor.client import pool
-from anchor.client.base_io import BaseConnection
-from anchor.client.connections import NotSent, Request
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.retry import STATUS, RetryingCaller, TimeBudget
 from anchor.client.core.watch_resume import ResumingWatch
-from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError, CommitUnknown, NoLeader
+from anchor.client.http import pool
+from anchor.client.http.base_io import BaseConnection
+from anchor.client.http.connections import NotSent, Request
+from anchor.client.http.endpoints import Endpoints
 from tests.client.core.virtual_time import Scheduler
 
 A, B, C = MEMBERS = "a:1", "b:1", "c:1"

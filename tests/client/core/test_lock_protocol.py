@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client.connections import Request, Response
 from anchor.client.core.backoff import Backoff
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
-from anchor.client.core.responses import SessionLost
 from anchor.client.errors import Refused
+from anchor.client.http.connections import Request, Response
+from anchor.client.http.responses import SessionLost
 
 if TYPE_CHECKING:
     from anchor.client.core.retry import TimeBudget

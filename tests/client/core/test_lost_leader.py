@@ -7,12 +7,12 @@ import time
 
 import pytest
 
-from anchor.client.connections import NotSent, Request, Response
 from anchor.client.core.lock_protocol import RELEASE_SECONDS
 from anchor.client.core.retry import STATUS, RetryingCaller, TimeBudget
-from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError
-from anchor.client.pool import ConnectionPool
+from anchor.client.http.connections import NotSent, Request, Response
+from anchor.client.http.endpoints import Endpoints
+from anchor.client.http.pool import ConnectionPool
 from anchor.client.sync_io import run_sync
 
 A, B, C = MEMBERS = "a:1", "b:1", "c:1"

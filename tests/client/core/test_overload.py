@@ -8,14 +8,14 @@ from itertools import pairwise
 
 import pytest
 
-from anchor.client.connections import NotSent, Request, Response
 from anchor.client.core import backoff
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
 from anchor.client.core.retry import RetryingCaller, TimeBudget
 from anchor.client.discovery.manager import RegistrationManager
 from anchor.client.discovery.plan import DesiredState, RegistrationState
-from anchor.client.endpoints import Endpoints
 from anchor.client.errors import Refused
+from anchor.client.http.connections import NotSent, Request, Response
+from anchor.client.http.endpoints import Endpoints
 from tests.client.core.virtual_time import Scheduler
 
 REVISION = 7

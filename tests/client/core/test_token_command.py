@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from anchor.client import BadCredentials, Refused
-from anchor.client.connections import NotResolved
-from anchor.client.core import token_command
-from anchor.client.core.credentials import find_credentials
-from anchor.client.core.token_command import PAUSE_SECONDS, TokenCommand, run_command
+from anchor.client.http import token_command
+from anchor.client.http.connections import NotResolved
+from anchor.client.http.credentials import find_credentials
+from anchor.client.http.token_command import PAUSE_SECONDS, TokenCommand, run_command
 from anchor.security import names
 
 pytestmark = pytest.mark.system

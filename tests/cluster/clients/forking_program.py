@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 with patch("os.register_at_fork"):
     from anchor.client import Client, aio
-    from anchor.client.core import fork_safety  # noqa: F401 - it may be imported lazily
+    from anchor.client.http import fork_safety  # noqa: F401 - it may be imported lazily
 
 from tests.support.waiting import READY_SECONDS, eventually
 

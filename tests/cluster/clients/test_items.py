@@ -11,7 +11,7 @@ from decimal import Decimal
 import pytest
 
 from anchor.client import Client, Compacted, Key, Locked, PreconditionFailed, Refused, aio
-from anchor.client.pool import ConnectionPool
+from anchor.client.http.pool import ConnectionPool
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints, restarted
 

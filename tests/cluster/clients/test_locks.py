@@ -18,8 +18,8 @@ from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from anchor.client import Entry
-    from anchor.client.connections import Request, Response
     from anchor.client.core.retry import TimeBudget
+    from anchor.client.http.connections import Request, Response
     from tests.cluster.processes import Cluster
 
 # run each test with the blocking and the asyncio client

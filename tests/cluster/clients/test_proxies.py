@@ -15,7 +15,7 @@ import pytest
 
 from anchor.cli.undo.coordination import ImportGuard
 from anchor.client import Client, ClientError, CommitUnknown, Key, Refused
-from anchor.client.core.responses import is_transient
+from anchor.client.http.responses import is_transient
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.support.ports import free_ports

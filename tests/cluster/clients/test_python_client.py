@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Compacted, ConfigTimeout, Key, PreconditionFailed, Watch
-from anchor.client.connections import Request
 from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
+from anchor.client.http.connections import Request
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import Program, endpoints, paused, restarted
 from tests.cluster.processes import ROOT

@@ -11,9 +11,9 @@ from contextlib import ExitStack
 import pytest
 
 from anchor.client import Client, Refused, aio
-from anchor.client.connections import Request
-from anchor.client.core import token_file
 from anchor.client.download import open_download
+from anchor.client.http import token_file
+from anchor.client.http.connections import Request
 from anchor.client.sync_io import Connection
 from anchor.conventions.effects import Effect
 from anchor.tui.model.watcher import WatchThread

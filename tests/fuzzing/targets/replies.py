@@ -16,20 +16,20 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client import sync_io
 from anchor.client.aio import connection as aio
-from anchor.client.connections import Request, Response
-from anchor.client.core.responses import (
+from anchor.client.core.retry import TimeBudget
+from anchor.client.core.sessions import open_session
+from anchor.client.core.watch_resume import ResumingWatch
+from anchor.client.entries import entry_of, page_of
+from anchor.client.errors import ClientError, Refused
+from anchor.client.http.connections import Request, Response
+from anchor.client.http.endpoints import Endpoints
+from anchor.client.http.responses import (
     SessionLost,
     TryAgain,
     check_response,
     json_object,
     mod_index_of,
 )
-from anchor.client.core.retry import TimeBudget
-from anchor.client.core.sessions import open_session
-from anchor.client.core.watch_resume import ResumingWatch
-from anchor.client.endpoints import Endpoints
-from anchor.client.entries import entry_of, page_of
-from anchor.client.errors import ClientError, Refused
 from anchor.client.sync_io import TimedSocket, run_sync
 from anchor.client.transactions import outcome_of
 from tests.fuzzing.support.http_responses import parse_responses

@@ -31,7 +31,7 @@ PARSERS = (
     Mutant(
         "malformed-response-unhandled",
         "the client raises undeclared errors when the server is not an anchor node",
-        "client/core/responses.py",
+        "client/http/responses.py",
         "        yield\n    except PARSE_ERRORS:",
         "        yield\n    except KeyError:",
         Tested(

@@ -20,7 +20,7 @@ from anchor.api.kv.transactions import operation_results
 from anchor.api.kv.watch_format import value_fields
 from anchor.api.limits import Limits
 from anchor.api.sessions import SessionId, parse_session_id
-from anchor.client.connections import ConnectionBroken, Response
+from anchor.client.http.connections import ConnectionBroken, Response
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
     CloseSession,
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.http.responses import Response as ApiAnswer
-    from anchor.client.connections import Request
+    from anchor.client.http.connections import Request
     from anchor.fsm import Expiry, KeyValue, ListQuery
     from anchor.node.store import Store
     from tests.simulation.world.node import Node

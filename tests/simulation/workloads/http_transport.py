@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import ConnectionBroken, ExchangeError, NotSent, Response
-from anchor.client.core.responses import UPGRADING
 from anchor.client.errors import Refused
-from anchor.client.pool import SILENCE_SECONDS
+from anchor.client.http.connections import ConnectionBroken, ExchangeError, NotSent, Response
+from anchor.client.http.pool import SILENCE_SECONDS
+from anchor.client.http.responses import UPGRADING
 from tests.simulation.workloads.http_handler import RequestHandler
 from tests.simulation.workloads.http_stream import TurnStream
 from tests.simulation.workloads.process import Signal
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Awaitable, Callable
 
-    from anchor.client.connections import Request
+    from anchor.client.http.connections import Request
     from tests.simulation.workloads.process import Process
     from tests.simulation.world.cluster import Cluster
     from tests.simulation.world.node import Node

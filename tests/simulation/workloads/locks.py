@@ -18,8 +18,8 @@ from anchor.client.clock import clock
 from anchor.client.core.lock_protocol import GRACE_FRACTION, SAFE_FRACTION, LockProtocol
 from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller
-from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError, Locked
+from anchor.client.http.endpoints import Endpoints
 from tests.raft.invariants import require
 from tests.simulation.plan import DRIFT
 from tests.simulation.workloads.http_transport import SimulatedConnections
@@ -28,7 +28,7 @@ from tests.simulation.workloads.process import Process, Signal
 if TYPE_CHECKING:
     import random
 
-    from anchor.client.pool import ConnectionPool
+    from anchor.client.http.pool import ConnectionPool
     from tests.simulation.plan import Plan
     from tests.simulation.reference import Reference
     from tests.simulation.world.cluster import Cluster

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client import ClientError, CommitUnknown, Compacted, Refused
 from anchor.client.aio import Client
-from anchor.client.connections import Request
 from anchor.client.core.retry import TimeBudget
+from anchor.client.http.connections import Request
 from tests.soak.workloads.connection import (
     NOT_APPLIED_CODES,
     Certainty,
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from anchor.client import Change, Entry
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
     from tests.cluster.processes import NodeProcess
     from tests.soak.workloads.connection import Sendable
 

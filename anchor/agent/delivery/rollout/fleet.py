@@ -20,8 +20,8 @@ from anchor.client.core.lock_protocol import (
     TTL_SECONDS,
     LockProtocol,
 )
-from anchor.client.core.responses import UPGRADING, is_session_lost, is_transient
 from anchor.client.core.retry import TimeBudget
+from anchor.client.http.responses import UPGRADING, is_session_lost, is_transient
 from anchor.client.sync_io import run_sync
 from anchor.conventions.rollouts import (
     ATTEMPTS,

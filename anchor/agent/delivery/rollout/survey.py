@@ -15,7 +15,7 @@ from anchor.agent.delivery.probation import NEVER
 from anchor.agent.delivery.rollout.fleet import last_change, read_attempts, read_hosts
 from anchor.agent.delivery.source import last_changes, read_input, read_log
 from anchor.client import Compacted, Refused
-from anchor.client.core.responses import UPGRADING, is_transient
+from anchor.client.http.responses import UPGRADING, is_transient
 from anchor.conventions.rollouts import (
     ATTEMPTS,
     CURRENT,

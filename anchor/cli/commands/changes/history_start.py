@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.terminal.errors import print_note
 from anchor.client import ClientError
-from anchor.client.connections import Request
-from anchor.client.core.responses import json_object, parsing
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import json_object, parsing
 
 if TYPE_CHECKING:
     from anchor.client import Client

@@ -44,7 +44,7 @@ from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR
 from anchor.client import ClientError
 from anchor.client.core.backoff import retry
-from anchor.client.core.responses import is_transient
+from anchor.client.http.responses import is_transient
 from anchor.conventions.text import printable
 from anchor.formats.typed_values import as_text, value_as_text
 

@@ -25,7 +25,7 @@ from anchor.cli.undo.dialog import show_origin
 from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
-from anchor.client.core.responses import is_transient
+from anchor.client.http.responses import is_transient
 from anchor.client.partial_listing import readable_values
 from anchor.conventions.rollouts import (
     BROKEN,

@@ -29,7 +29,7 @@ from anchor.client import Client, ClientError, Lock, Locked
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
 from anchor.client.core.lock_protocol import TTL_SECONDS
-from anchor.client.core.responses import is_transient
+from anchor.client.http.responses import is_transient
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:

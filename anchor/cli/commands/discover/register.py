@@ -23,9 +23,9 @@ from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR
-from anchor.client.core.credentials import VARIABLES
-from anchor.client.core.token_file import TokenFile
 from anchor.client.discovery.handles import TTL_SECONDS
+from anchor.client.http.credentials import VARIABLES
+from anchor.client.http.token_file import TokenFile
 from anchor.conventions import instances
 from anchor.system.line_writer import unblock_stderr
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.parse.subcommands import Subcommand, WithoutClient
 from anchor.cli.terminal import output
-from anchor.client.core.credentials import find_credentials
+from anchor.client.http.credentials import find_credentials
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:

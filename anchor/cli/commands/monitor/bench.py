@@ -21,10 +21,10 @@ from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.progress import StatusLine, progress_bar
 from anchor.client import ClientError, Refused
 from anchor.client.clock import clock
-from anchor.client.connections import NotSent, describe_error
-from anchor.client.core.responses import PARSE_ERRORS, UPGRADING
 from anchor.client.core.retry import CONNECT_SECONDS, TimeBudget
-from anchor.client.endpoints import host_and_path
+from anchor.client.http.connections import NotSent, describe_error
+from anchor.client.http.endpoints import host_and_path
+from anchor.client.http.responses import PARSE_ERRORS, UPGRADING
 from anchor.client.sync_io import run_sync
 from anchor.reports.bench import describe_throughput, plan_lines, result_lines
 from anchor.reports.lines import bytes_of

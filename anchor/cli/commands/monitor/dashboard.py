@@ -31,7 +31,7 @@ from anchor.cli.terminal.errors import StartError
 from anchor.cli.terminal.output import OK
 from anchor.cli.usage.help import Help
 from anchor.client import Client, ClientError
-from anchor.client.core.credentials import find_credentials
+from anchor.client.http.credentials import find_credentials
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ from anchor.cli.terminal.output import ERROR, OK, write_json
 from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.streams import is_standard_output
 from anchor.client import ClientError, Refused, Unreachable
-from anchor.client.core.responses import UPGRADING, json_object
+from anchor.client.http.responses import UPGRADING, json_object
 from anchor.reports.doctor import finding_lines, summary_line
 
 if TYPE_CHECKING:

@@ -25,8 +25,8 @@ from anchor.cli.terminal.output import (
 )
 from anchor.client import Client, ClientError, Unreachable
 from anchor.client.core.backoff import Delays
-from anchor.client.core.responses import json_object
 from anchor.client.core.retry import MEMBERS
+from anchor.client.http.responses import json_object
 from anchor.conventions.quorum import WitnessStatus, combine_witness, parse_witness
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.remote.routes import fetch_from, run_all
 from anchor.cli.terminal.streams import is_standard_output, open_output
 from anchor.client import ClientError
-from anchor.client.core.responses import json_object
+from anchor.client.http.responses import json_object
 from anchor.conventions.text import counted
 from anchor.security.tokens import TOKEN_PREFIX
 from anchor.settings import VERSION

@@ -56,9 +56,9 @@ from anchor.cli.terminal.output import (
     write_keys,
 )
 from anchor.client import ClientError, PreconditionFailed, Refused
-from anchor.client.connections import Request
-from anchor.client.core.arguments import message_headers, path_of
 from anchor.client.entries import bytes_of
+from anchor.client.http.arguments import message_headers, path_of
+from anchor.client.http.connections import Request
 from anchor.client.sync_io import run_sync
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.effects import Effect

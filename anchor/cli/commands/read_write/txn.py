@@ -13,8 +13,8 @@ from anchor.cli.remote.secrets import check_plain_writes
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
 from anchor.cli.terminal.streams import STDIO, open_input
-from anchor.client.core.responses import PARSE_ERRORS
 from anchor.client.entries import bytes_of
+from anchor.client.http.responses import PARSE_ERRORS
 from anchor.conventions.text import is_encrypted
 
 if TYPE_CHECKING:

@@ -1,8 +1,8 @@
 """Every API call as a coroutine. Both clients are built from these.
 
 The coroutines wait only through the ``connections`` and ``sleep`` that the client supplies.
-This module has watches and locks; ``keys.py`` and ``cluster.py`` have the other requests, and
-``factories.py`` the calls that wrap these in the blocking or asyncio client's own classes.
+This module has watches and locks; ``keys.py`` and ``cluster.py`` have the other requests.
+:mod:`anchor.client.factories` wraps these in the blocking or asyncio client's own classes.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import random
 import socket
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
-from anchor.client.core.arguments import check_seconds, to_revision, to_timeout
 from anchor.client.core.callbacks import check_callable
 from anchor.client.core.elections import LeaderObserver
 from anchor.client.core.lock_protocol import LockProtocol
@@ -29,15 +28,16 @@ from anchor.client.core.sessions import (
     SessionPool,
 )
 from anchor.client.core.watch_resume import ResumingWatch
-from anchor.client.endpoints import Endpoints
+from anchor.client.http.arguments import check_seconds, to_revision, to_timeout
+from anchor.client.http.endpoints import Endpoints
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from anchor.client.core.backoff import Delays
-    from anchor.client.core.credentials import Credentials
     from anchor.client.errors import ClientError
-    from anchor.client.pool import ConnectionPool
+    from anchor.client.http.credentials import Credentials
+    from anchor.client.http.pool import ConnectionPool
 
 __all__ = ["LEADER_STATUS_SECONDS", "TIMEOUT_SECONDS", "Operations", "Send"]
 

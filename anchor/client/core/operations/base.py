@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.client.core.arguments import to_parameter, to_timeout
 from anchor.client.core.retry import RetryingCaller, TimeBudget
 from anchor.client.core.sessions import Session, open_session
+from anchor.client.http.arguments import to_parameter, to_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from anchor.client.connections import Request, Response
-    from anchor.client.endpoints import Endpoints
+    from anchor.client.http.connections import Request, Response
+    from anchor.client.http.endpoints import Endpoints
 
 TIMEOUT_SECONDS = 10.0
 """Exceeds the 5 s that a node waits for a leader, so that its error response arrives."""

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import quote
 
 from anchor.client.clock import clock
-from anchor.client.connections import ConnectionBroken, NotSent, Request
-from anchor.client.core.arguments import to_revision, to_wait, wrong_type
-from anchor.client.core.log_index import LogIndex
 from anchor.client.core.operations.base import BaseOperations
-from anchor.client.core.responses import TryAgain, json_object, read_grants_in
 from anchor.client.core.retry import MEMBERS, STATUS, WHOAMI, TimeBudget
 from anchor.client.errors import ClientError, Refused
+from anchor.client.http.arguments import to_revision, to_wait, wrong_type
+from anchor.client.http.connections import ConnectionBroken, NotSent, Request
+from anchor.client.http.log_index import LogIndex
+from anchor.client.http.responses import TryAgain, json_object, read_grants_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.client.connections import Response
+    from anchor.client.http.connections import Response
 
 LEADER_STATUS_SECONDS = 1.0
 

@@ -6,8 +6,13 @@ import json
 from typing import TYPE_CHECKING, Any, Literal
 from urllib.parse import urlencode
 
-from anchor.client.connections import JSON_CONTENT, Request
-from anchor.client.core.arguments import (
+from anchor.client.core.items import ItemReader
+from anchor.client.core.operations.base import BaseOperations, given
+from anchor.client.entries import Entry, KeyPage, entry_of, page_of
+from anchor.client.errors import ClientError, CommitUnknown, PreconditionFailed, Refused
+from anchor.client.history.points import to_point
+from anchor.client.history.reader import read_point, resolve
+from anchor.client.http.arguments import (
     message_headers,
     path_of,
     to_body,
@@ -15,23 +20,18 @@ from anchor.client.core.arguments import (
     to_int,
     to_parameter,
 )
-from anchor.client.core.log_index import DeletedCount, LogIndex
-from anchor.client.core.operations.base import BaseOperations, given
-from anchor.client.core.responses import json_object, mod_index_of, not_anchor, revision_of
-from anchor.client.entries import Entry, KeyPage, entry_of, page_of
-from anchor.client.errors import ClientError, CommitUnknown, PreconditionFailed, Refused
-from anchor.client.history.points import to_point
-from anchor.client.history.reader import read_point, resolve
-from anchor.client.items import ItemReader
+from anchor.client.http.connections import JSON_CONTENT, Request
+from anchor.client.http.log_index import DeletedCount, LogIndex
+from anchor.client.http.responses import json_object, mod_index_of, not_anchor, revision_of
 from anchor.client.transactions import Outcome, checked_part, outcome_of, ttl_text
 from anchor.conventions.effects import Effect
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from anchor.client.connections import Response
     from anchor.client.history.points import Point, PointLike
     from anchor.client.history.reader import Call
+    from anchor.client.http.connections import Response
 
 
 class KeyOperations(BaseOperations):

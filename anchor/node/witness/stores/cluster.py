@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from anchor.client.clock import clock
-from anchor.client.connections import NotSent, Request, describe_error
-from anchor.client.core.credentials import Credentials
-from anchor.client.core.resolver import name_of
-from anchor.client.endpoints import host_and_port
 from anchor.client.errors import BadCredentials
+from anchor.client.http.connections import NotSent, Request, describe_error
+from anchor.client.http.credentials import Credentials
+from anchor.client.http.endpoints import host_and_port
+from anchor.client.http.resolver import name_of
 from anchor.client.sync_io import connect
 from anchor.conventions.numeric_id import numeric_id
 from anchor.node.witness.stores.interface import (

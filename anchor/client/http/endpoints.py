@@ -27,8 +27,8 @@ from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
-from anchor.client.core.arguments import wrong_type
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
+from anchor.client.http.arguments import wrong_type
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 from anchor.conventions.addresses import join_address, split_address
 
 if TYPE_CHECKING:

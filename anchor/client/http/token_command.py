@@ -25,10 +25,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import NotResolved
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
-from anchor.client.core.token_file import ConnectionToken, check_token
 from anchor.client.errors import BadCredentials, ClientError
+from anchor.client.http.connections import NotResolved
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
+from anchor.client.http.token_file import ConnectionToken, check_token
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

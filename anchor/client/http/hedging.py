@@ -10,7 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.client.clock import clock
-from anchor.client.connections import (
+from anchor.client.errors import ClientError
+from anchor.client.http.connections import (
     STALL_FRACTION,
     Connection,
     ConnectionBroken,
@@ -19,7 +20,6 @@ from anchor.client.connections import (
     RetrySafety,
     io_errors,
 )
-from anchor.client.errors import ClientError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

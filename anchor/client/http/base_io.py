@@ -9,15 +9,15 @@ import socket
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from anchor.client.clock import clock
-from anchor.client.connections import Response, describe_error, serialize_request
 from anchor.client.errors import Unreachable
-from anchor.client.framing import Body, take_head
+from anchor.client.http.connections import Response, describe_error, serialize_request
+from anchor.client.http.framing import Body, take_head
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from anchor.client.connections import Request
-    from anchor.client.core.token_file import ConnectionToken
+    from anchor.client.http.connections import Request
+    from anchor.client.http.token_file import ConnectionToken
 
 # A stream calls ``should_leave`` after this long a silence, and then at this interval.
 QUIET_SECONDS = 3.0
@@ -57,7 +57,7 @@ class BaseSocket:
 
 
 class Stream:
-    """See :class:`anchor.client.connections.Stream`."""
+    """See :class:`anchor.client.http.connections.Stream`."""
 
     def __init__(self, connection: BaseConnection[BaseSocket], body: Body) -> None:
         self.endpoint = connection.endpoint
@@ -107,7 +107,7 @@ class Stream:
 
 
 class BaseConnection(Generic[S_co]):
-    """See :class:`anchor.client.connections.Connection`."""
+    """See :class:`anchor.client.http.connections.Connection`."""
 
     _make_stream = Stream
 

@@ -17,7 +17,7 @@ import threading
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.client.clock import clock
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 from anchor.conventions.addresses import is_ip_address
 
 if TYPE_CHECKING:

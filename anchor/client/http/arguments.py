@@ -15,7 +15,7 @@ from pathlib import PurePath
 from typing import SupportsIndex
 from urllib.parse import quote
 
-from anchor.client.core.log_index import DeletedCount, LogIndex
+from anchor.client.http.log_index import DeletedCount, LogIndex
 from anchor.conventions.key_paths import key_target
 from anchor.conventions.messages import check_message
 

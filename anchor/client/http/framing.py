@@ -11,7 +11,7 @@ import io
 import re
 from typing import NamedTuple
 
-from anchor.client.connections import INTERIM_STATUSES, Headers
+from anchor.client.http.connections import INTERIM_STATUSES, Headers
 
 MAX_HEAD_BYTES = 1 << 16
 MAX_LINE_BYTES = 1 << 12

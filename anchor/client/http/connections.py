@@ -4,7 +4,7 @@ Whether a write can be retried depends on whether it may have been sent. So an e
 either :class:`NotSent` (no connection was established) or :class:`ConnectionBroken` (any later
 failure).
 
-I/O is behind the :class:`Connection` protocol, implemented in :mod:`anchor.client.base_io`.
+I/O is behind the :class:`Connection` protocol, implemented in :mod:`anchor.client.http.base_io`.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ import ssl
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol, overload
 
-from anchor.client.core.resolver import LookupPendingError
-from anchor.client.endpoints import host_and_path
 from anchor.client.errors import Unreachable
+from anchor.client.http.endpoints import host_and_path
+from anchor.client.http.resolver import LookupPendingError
 from anchor.conventions.addresses import HTTP_PORT_OFFSET
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 
-    from anchor.client.core.token_file import ConnectionToken
+    from anchor.client.http.token_file import ConnectionToken
 
 STALL_FRACTION = 0.4
 """A transfer that makes no progress for this fraction of its timeout is retried."""

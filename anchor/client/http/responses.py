@@ -17,8 +17,6 @@ from contextlib import contextmanager
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.connections import RetrySafety
-from anchor.client.core.old_nodes import lacks_key_in_query, normalize
 from anchor.client.errors import (
     ClientError,
     CommitUnknown,
@@ -27,13 +25,15 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
+from anchor.client.http.connections import RetrySafety
+from anchor.client.http.old_nodes import lacks_key_in_query, normalize
 from anchor.conventions.effects import Effect
 from anchor.conventions.key_paths import KEY_IN_QUERY
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.client.connections import Request, Response
+    from anchor.client.http.connections import Request, Response
 
 NO_EFFECT_CODES = frozenset(
     {"no_leader", "overloaded", "rights_changed", "stopping", "request_timeout"}

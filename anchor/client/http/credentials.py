@@ -22,11 +22,11 @@ import ssl
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
-from anchor.client.connections import NotSent, connecting
-from anchor.client.core.token_command import shared_command
-from anchor.client.core.token_file import TokenFile, check_token, describe_read_failure
-from anchor.client.endpoints import host_and_port
 from anchor.client.errors import BadCredentials
+from anchor.client.http.connections import NotSent, connecting
+from anchor.client.http.endpoints import host_and_port
+from anchor.client.http.token_command import shared_command
+from anchor.client.http.token_file import TokenFile, check_token, describe_read_failure
 from anchor.security import names
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.security.tokens import PLAINTEXT_PREFIX
@@ -34,7 +34,7 @@ from anchor.security.tokens import PLAINTEXT_PREFIX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from anchor.client.core.token_file import ConnectionToken
+    from anchor.client.http.token_file import ConnectionToken
 
 S = TypeVar("S")
 StrPath: TypeAlias = "str | os.PathLike[str]"

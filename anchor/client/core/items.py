@@ -14,15 +14,15 @@ from collections import deque
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
-from anchor.client.connections import Request
-from anchor.client.core.responses import UPGRADING, json_object, not_anchor, parsing, revision_of
 from anchor.client.entries import Entry, bytes_of, entry_in, entry_of, next_key_in, path_of
 from anchor.client.errors import Compacted, Refused
 from anchor.client.history.reader import Call, resolve
+from anchor.client.http.connections import Request
+from anchor.client.http.responses import UPGRADING, json_object, not_anchor, parsing, revision_of
 
 if TYPE_CHECKING:
-    from anchor.client.connections import Response
     from anchor.client.history.points import Point
+    from anchor.client.http.connections import Response
 
 _TOO_OLD = "items() needs revisions, which this cluster is too old for; upgrade all of its nodes"
 

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import timedelta, tzinfo
 
+    from anchor.client.core.items import ItemReader
     from anchor.client.core.lock_protocol import LockProtocol
     from anchor.client.history.points import PointLike
     from anchor.client.history.reader import DiffReader, LogReader
-    from anchor.client.items import ItemReader
 
 WatchT = TypeVar("WatchT")
 ItemsT = TypeVar("ItemsT")

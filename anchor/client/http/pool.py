@@ -1,6 +1,6 @@
 """The connection pool, which sends one request to one endpoint.
 
-If the response does not start in time, :mod:`anchor.client.hedging` takes over.
+If the response does not start in time, :mod:`anchor.client.http.hedging` takes over.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import threading
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.connections import (
+from anchor.client.http.connections import (
     STALL_FRACTION,
     Connection,
     ConnectionBroken,
@@ -22,10 +22,10 @@ from anchor.client.connections import (
     io_errors,
     is_readable,
 )
-from anchor.client.core.fork_safety import detect_fork, reset_after_fork
-from anchor.client.core.resolver import name_of
-from anchor.client.endpoints import host_and_port
-from anchor.client.hedging import Hedging
+from anchor.client.http.endpoints import host_and_port
+from anchor.client.http.fork_safety import detect_fork, reset_after_fork
+from anchor.client.http.hedging import Hedging
+from anchor.client.http.resolver import name_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
