@@ -55,28 +55,29 @@ _TABLE = {
         ".client.compat .client.config.blocking .client.config.snapshot .client.core.elections "
         ".client.discovery.blocking .client.entries .client.iterators .client.lock "
         ".client.ticks.protocol .client.transactions .conventions.instances",
-    ".client.http.base_io": "http.client",
     ".client.client":
         ".client.config.blocking .client.config.guard .client.discovery.blocking "
         ".client.iterators .client.lock",
-    ".client.http.connections": "http.client",
-    ".client.http.arguments": "uuid",
     ".client.core.callbacks": "inspect",
-    ".client.http.credentials": ".client.http.token_command",
     ".client.core.operations":
         "copy .client.core.elections .client.core.lock_protocol .client.core.lock_queue "
         ".client.core.watch_resume",
-    ".client.factories": ".client.ticks.protocol .client.ticks.schedule",
     ".client.core.operations.keys":
         ".client.entries .client.history.points .client.core.items .client.transactions",
-    ".client.http.responses": "email.utils .client.http.old_nodes",
     ".client.entries": "datetime",
-    ".client.http.framing": "http.client",
+    ".client.factories": ".client.ticks.protocol .client.ticks.schedule",
     ".client.history.reader": ".client.entries .client.history.points",
+    ".client.http.arguments": "uuid",
+    ".client.http.base_io": "http.client",
+    ".client.http.connections": "http.client",
+    ".client.http.credentials": ".client.http.token_command",
+    ".client.http.framing": "http.client",
     ".client.http.pool": ".client.http.hedging",
+    ".client.http.responses": "email.utils .client.http.old_nodes",
+    ".client.internal": "copy",
     ".client.sync_io": "http.client",
     ".agent.delivery.source":
-        "copy .client.discovery.listing .conventions.instance_states .conventions.rollouts "
+        ".client.discovery.listing .conventions.instance_states .conventions.rollouts "
         ".client.config.blocking",
     ".agent.delivery.variables": ".reports.lines",
     ".formats.env_file": ".formats.text",

@@ -286,10 +286,3 @@ class Client(Closing):
     leader = _blocking(_Operations.leader)
     transfer_leadership = _blocking(_Operations.transfer_leadership)
     administer = _blocking(_Operations.administer)
-
-    _call = _blocking(_Operations._call)  # noqa: SLF001 - lets subclasses send other requests
-    _may_see_state = _blocking(_Operations._may_see_state)  # noqa: SLF001 - for the subcommands
-    _read_permission = _blocking(_Operations._read_permission)  # noqa: SLF001 - likewise
-    _send_once = _blocking(_Operations._send_once)  # noqa: SLF001 - for the diagnostics
-    _open_session = _blocking(_Operations._open_session)  # noqa: SLF001 - for rollouts and load tests
-    _lock_queue = _delegated(_Operations.lock_queue)  # for rollouts

@@ -6,6 +6,7 @@ import json
 from base64 import b64encode
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from anchor.client import internal
 from anchor.client.entries import entry_of, path_of
 from anchor.client.errors import PreconditionFailed, Refused
 from anchor.client.http.arguments import message_headers
@@ -41,7 +42,7 @@ class UnsupportedEditError(Exception):
 
 def _read(client: Client, key: bytes) -> _Stored:
     request = Request("GET", path_of(key), headers={"Accept": "application/json"})
-    response = client._call(request, None)  # noqa: SLF001 - an Entry lacks the expiry
+    response = internal.call(client, request)
     if response.status == 404:
         return _Stored(None, 0, 0, {})
     entry, ends = entry_of(response), json_object(response).get("ends")
@@ -89,7 +90,7 @@ def _swap(
         "POST", "/v3/kv/txn", json.dumps(transaction).encode(), message_headers(message)
     )
     try:
-        response = client._call(request, None)  # noqa: SLF001 - the client has no method for it
+        response = internal.call(client, request)
     except Refused as error:
         if error.code != "not_found":
             raise

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
+from anchor.client import internal
 from anchor.client.entries import bytes_of, next_key_in
 from anchor.client.errors import Refused
 from anchor.client.http.connections import Request
@@ -24,23 +25,21 @@ def page_request(route: str, consistency: str, **parameters: bytes | int | None)
     return Request("GET", f"{route}?{query}", headers={"X-Consistency": consistency})
 
 
-def readable_page(
-    call: Callable[[Request, None], Response], request: Request, prefix: bytes
-) -> Response:
+def readable_page(client: Client, request: Request, prefix: bytes) -> Response:
     """Send a ``page_request`` for only what the user may read. Raises ClientError.
 
     A prefix of which the user may read nothing is still refused, so that it does not look empty.
     """
     try:
-        response = call(replace(request, path=f"{request.path}&readable=true"), None)
+        response = internal.call(client, replace(request, path=f"{request.path}&readable=true"))
     except Refused as error:
         if error.status != 400:  # Releases before 0.4.0 lack the parameter.
             raise
     else:
         page = json_object(response)
-        if page.get("entries", page.get("locks")) != [] or _may_read_part(call, prefix):
+        if page.get("entries", page.get("locks")) != [] or _may_read_part(client, prefix):
             return response
-    return call(request, None)
+    return internal.call(client, request)
 
 
 def readable_pages(
@@ -55,18 +54,20 @@ def readable_pages(
 
     ``on_restricted`` is called if the user may read only a part.
     """
-    call, is_restricted = client._call, False  # noqa: SLF001 - no public method lists a part
+    is_restricted = False
     after: bytes | None = b""
     while after is not None:
         request = page_request(route, consistency, prefix=prefix, after=after, **parameters)
         try:
             response = (
-                readable_page(call, request, prefix) if is_restricted else call(request, None)
+                readable_page(client, request, prefix)
+                if is_restricted
+                else internal.call(client, request)
             )
         except Refused as error:
             if is_restricted or error.code != "forbidden":
                 raise
-            response, is_restricted = readable_page(call, request, prefix), True
+            response, is_restricted = readable_page(client, request, prefix), True
             on_restricted()
         with parsing(response):
             page = json_object(response)
@@ -95,7 +96,7 @@ def readable_values(
     return values, revision
 
 
-def _may_read_part(call: Callable[[Request, None], Response], prefix: bytes) -> bool:
-    keys, prefixes = read_grants_in(call(Request("GET", "/whoami"), None))
+def _may_read_part(client: Client, prefix: bytes) -> bool:
+    keys, prefixes = read_grants_in(internal.call(client, Request("GET", "/whoami")))
     # If a grant covers the whole prefix instead, the plain request succeeds.
     return any(name.startswith(prefix) for name in (*keys, *prefixes))

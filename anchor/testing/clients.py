@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from typing import TYPE_CHECKING, Any
 
-from anchor.client import Client
+from anchor.client import Client, internal
 from anchor.client.config.blocking import close_all_of
 from anchor.client.discovery.blocking import close_registrations
 from anchor.client.discovery.manager import WAIT_SECONDS
@@ -30,7 +30,7 @@ class Clients:
 
     def blocking(self, options: dict[str, Any]) -> Client:
         client = Client(self._urls, **options)
-        self._add(client._operations, client)  # noqa: SLF001 - not public
+        self._add(internal.operations_of(client), client)
         return client
 
     def asynchronous(self, options: dict[str, Any]) -> aio.Client:
@@ -41,13 +41,8 @@ class Clients:
         return client
 
     def _add(self, operations: Operations[Any], client: Client | aio.Client) -> None:
-        pool, make_watch = operations._connections, operations._make_watch  # noqa: SLF001 - not public
-
-        def make_tracked_watch(watch: ResumingWatch) -> object:
-            self._watches.add(watch)
-            return make_watch(watch)
-
-        operations._make_watch = make_tracked_watch  # noqa: SLF001 - not public
+        pool = internal.pool_of(operations)
+        internal.track_watches(operations, self._watches.add)
         for each in list(self._open):
             if each.is_closed:
                 self._open.pop(each, None)
@@ -63,9 +58,9 @@ class Clients:
         for client in clients.values():
             if isinstance(client, Client):
                 # Configurations and registrations have their own connections and threads.
-                close_all_of(client._operations)  # noqa: SLF001 - not public
+                close_all_of(internal.operations_of(client))
                 seconds = WAIT_SECONDS if deletes_sessions else 0.0
-                close_registrations(client._operations, "the test ended", seconds)  # noqa: SLF001 - not public
+                close_registrations(internal.operations_of(client), "the test ended", seconds)
                 if deletes_sessions:
                     client.close()
         for pool in list(self._pools):

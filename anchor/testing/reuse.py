@@ -18,7 +18,7 @@ import os
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
-from anchor.client import ClientError, ConfigSnapshot
+from anchor.client import ClientError, ConfigSnapshot, internal
 from anchor.client.config import blocking
 from anchor.client.config.mirror import Mirror, tree_of
 from anchor.client.http.endpoints import host_and_port
@@ -103,22 +103,24 @@ class ReusedCluster:
         self._cluster = self._cluster or self._start()
         for config in self._configurations():
             _catch_up(config)
-            if empties and config._mirror in self._initial_keys:
-                _replace_last_valid_keys(config._mirror, self._initial_keys[config._mirror])
+            mirror = internal.mirror_of(config)
+            if empties and mirror in self._initial_keys:
+                _replace_last_valid_keys(mirror, self._initial_keys[mirror])
         return self._cluster
 
     def _configurations(self) -> Iterator[blocking.Config[Any]]:
         """Yield this process's blocking configurations of the cluster."""
         addresses = {(host, port) for port in self._http_ports for host in (HOST, "localhost")}
-        for config in list(blocking._open.values()):
-            if addresses.intersection(map(host_and_port, config._operations.endpoints)):
+        for config in blocking.open_configs():
+            if addresses.intersection(map(host_and_port, internal.operations_of(config).endpoints)):
                 yield config
 
     def _record_initial_keys(self) -> None:
         for config in self._configurations():
-            if config._mirror not in self._initial_keys:
+            mirror = internal.mirror_of(config)
+            if mirror not in self._initial_keys:
                 _catch_up(config)
-                self._initial_keys[config._mirror] = tree_of(config.snapshot())
+                self._initial_keys[mirror] = tree_of(config.snapshot())
 
     def _start(self) -> Cluster:
         self._http_ports = self._http_ports or [self._ports.reserve() for _ in range(self._size)]

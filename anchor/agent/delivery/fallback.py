@@ -16,7 +16,7 @@ from anchor.agent.delivery.decryption import Secret
 from anchor.agent.delivery.files import explained
 from anchor.agent.delivery.source import Input, read_input
 from anchor.agent.delivery.target import DeliveryError
-from anchor.client import ClientError, Unreachable
+from anchor.client import ClientError, Unreachable, internal
 from anchor.client.config.fallback import (
     RESPONSE_SECONDS,
     CacheError,
@@ -61,7 +61,7 @@ def last_valid_keys(
         # The other prefixes alone would give wrong values.
         return None if keys.empty_prefixes - newest.empty_prefixes else keys
 
-    operations = client._operations  # noqa: SLF001 - not for applications
+    operations = internal.operations_of(client)
     oldest = cache.oldest_fallback if cache else None
     found = run_sync(search_history(operations, prefixes, newest.revision, oldest, read_valid))
     return found and (found[0], f"starting the command with {found[1]}")

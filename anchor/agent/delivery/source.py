@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import os
 import time
 from dataclasses import dataclass, field
@@ -10,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.single_key import KeyWatch, read_key, single_key_of
-from anchor.client import Refused
+from anchor.client import Refused, internal
 from anchor.client.config.blocking import Config
 from anchor.client.discovery.listing import (
     Listing,
@@ -93,13 +92,6 @@ def warn_of_floor(keys: Input, previous: Input | None, warn: Callable[[str], obj
                 warn(message)
 
 
-def with_consistency(client: Client, consistency: str) -> Client:
-    """Return a view of a client, whose reads have this consistency. It needs no ``close``."""
-    view = copy.copy(client)
-    view._operations = client._operations.with_consistency(consistency)  # noqa: SLF001 - not for applications
-    return view
-
-
 def read_log(
     client: Client, prefix: bytes, until: int, *, since: int | None = None, limit: int | None = None
 ) -> Iterator[HistoryChange]:
@@ -135,7 +127,7 @@ def read_input(
     for prefix in prefixes:
         found.pop(prefix, None)  # The last mention of a prefix counts.
         if min_healthy:
-            operations = client._operations  # noqa: SLF001 - not for applications
+            operations = internal.operations_of(client)
             listing = run_sync(read_listing(operations, prefix, min_healthy, revision))
             if not (listing or listing.has_taken_address):  # ``sync`` would keep its last file.
                 run_sync(check_last_addresses(operations, prefix, listing))
@@ -220,7 +212,8 @@ class Source:
             self._on_change()
 
         client = self._client  # Its ``config`` would decrypt the values.
-        return Config(client._operations, client._credentials, prefix, on_change, self._on_error)  # noqa: SLF001 - not for applications
+        operations, credentials = internal.operations_of(client), internal.credentials_of(client)
+        return Config(operations, credentials, prefix, on_change, self._on_error)
 
     def has_changed_within(self, seconds: float) -> bool:
         """Return whether the last change may be this recent, by our clock. Raises ClientError."""

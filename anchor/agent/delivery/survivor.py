@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.fallback import Cache, last_valid_keys
 from anchor.agent.delivery.files import OWN_PREFIX
-from anchor.agent.delivery.source import read_input, warn_of_empty, warn_of_floor, with_consistency
+from anchor.agent.delivery.source import read_input, warn_of_empty, warn_of_floor
 from anchor.agent.delivery.target import DeliveryError
-from anchor.client import NoLeader
+from anchor.client import NoLeader, internal
 from anchor.client.config import fallback
 from anchor.client.sync_io import run_sync
 
@@ -84,7 +84,7 @@ class Survivor:
 
     def read(self) -> Input | None:
         """Return the keys, or None if there is a quorum. Raises ClientError or DeliveryError."""
-        operations = self.client._operations  # noqa: SLF001 - not for applications
+        operations = internal.operations_of(self.client)
         if (revision := run_sync(fallback.survivor_revision(operations))) is None:
             return None
         self._keys = self._keys or self._read_at(revision)  # A retry may reach an older node.
@@ -93,7 +93,7 @@ class Survivor:
     def _read_at(self, revision: int) -> Input:
         if self.has_content:
             self._require_not_behind(revision)
-        client = with_consistency(self.client, "stale")
+        client = internal.with_consistency(self.client, "stale")
         keys = read_input(client, self.prefixes, revision, self.min_healthy)
         self.remember(keys)
         keys = _proven_keys(self.fleet, keys) if self.fleet else self._valid_keys(client, keys)

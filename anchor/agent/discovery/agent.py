@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from anchor.agent.runner.checks import CheckError, Health, check_of
 from anchor.agent.runner.command import describe_exit
 from anchor.agent.runner.supervisor import SERVER, Signal, Supervisor
-from anchor.client import ClientError
+from anchor.client import ClientError, internal
 from anchor.client.clock import clock
 from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
 from anchor.client.discovery.blocking import close_registrations
@@ -119,8 +119,7 @@ class RegistrationAgent:
         if is_crash:  # A command that fails at once must leave a record too.
             self._opened.wait(WAIT_SECONDS)
         if self._registration is not None:
-            self._registration._has_crashed = is_crash  # noqa: SLF001 - applications raise instead
-            self._registration.close(reason)
+            internal.close_registration(self._registration, reason, is_crash=is_crash)
 
     def _report(self) -> None:
         """Print a line when the registration has begun, or has recovered from an error."""
@@ -182,7 +181,7 @@ class RegistrationAgent:
                 reasons.add(reason)
                 self._is_unhealthy = True
                 self._is_reported = False  # ``_report`` may miss a short absence of the key.
-                registration._set_failing(f"unhealthy: {reason}", reason + output)  # noqa: SLF001 - it takes the output
+                internal.set_failing(registration, f"unhealthy: {reason}", reason + output)
                 state = "unhealthy" if health.has_passed else "not healthy yet"
                 self.reporter.warning(f"{state}: {reason}{output}")
             seconds = health.interval_seconds

@@ -25,6 +25,7 @@ from anchor.client import (
     NoLeader,
     Refused,
     Unreachable,
+    internal,
 )
 from anchor.client.history.reader import search_listener
 from anchor.client.http.responses import UPGRADING
@@ -41,7 +42,7 @@ def connect(plan: RunSubcommand, *, sessions: bool = False) -> Client:
     os.environ.update(plan.variables)
     timeout, connect_timeout = plan.timeout_ms / 1000, plan.connect_timeout_ms / 1000
     client = Client(plan.endpoints, timeout=timeout, patience=connect_timeout, sessions=sessions)
-    credentials = client._credentials  # noqa: SLF001 - not for applications
+    credentials = internal.credentials_of(client)
     if credentials and credentials.token_command:
         credentials.token_command.log_in()
     return client
@@ -98,7 +99,7 @@ def _run_with_client(
 @contextmanager
 def _retrying(client: Client, idempotency_key: str) -> Iterator[None]:
     """With a key, make the client's write the retry of one that may have been applied."""
-    client._operations._writer.next_key = idempotency_key  # noqa: SLF001 - not for applications
+    internal.set_next_idempotency_key(client, idempotency_key)
     try:
         yield
     except ClientError as error:

@@ -14,7 +14,7 @@ from anchor.cli.options.options import OWN, Option
 from anchor.cli.parse.subcommands import CommandLine, load
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.progress import StatusLine, progress_bar
-from anchor.client import ClientError, Refused
+from anchor.client import ClientError, Refused, internal
 from anchor.client.download import open_download
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import json_object
@@ -157,7 +157,7 @@ def await_history(client: Client, prefix: bytes, revision: int | None, consisten
     previous, restarts = 0.0, 0
     with StatusLine() as line, suppress(Refused):
         while restarts < _MAX_RESTARTS:
-            progress = json_object(client._call(request, None)).get("progress")  # noqa: SLF001 - not public
+            progress = json_object(internal.call(client, request)).get("progress")
             if not isinstance(progress, float):
                 return
             line.show(f"reading the history  {progress_bar(progress)}")

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
-from anchor.client import Refused
+from anchor.client import Refused, internal
 from anchor.client.http.connections import Request
 from anchor.client.http.endpoints import host_and_port
 from anchor.client.http.resolver import name_of
@@ -36,13 +36,13 @@ def fetch(client: Client, route: str, **parameters: str | bytes | int | None) ->
     }
     query = urlencode(given, quote_via=quote)
     request = Request("GET", f"{route}?{query}" if query else route, headers=headers)
-    return json_object(client._call(request, None))  # noqa: SLF001 - no public method sets headers
+    return json_object(internal.call(client, request))
 
 
 def fetch_from(client: Client, endpoint: str, path: str, seconds: float) -> Response:
     """Return one node's response, which needs no leader, without retries. Raises ClientError."""
     request = Request("GET", path, headers={"X-Consistency": "stale"})
-    return client._send_once(endpoint, request, seconds)  # noqa: SLF001 - not a public call
+    return internal.send_once(client, endpoint, request, seconds)
 
 
 def await_lookup(client: Client, *endpoints: str) -> None:

@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING
 from anchor.cli.options.options import ALLOW_PLAIN_SWITCH
 from anchor.cli.terminal.errors import SecretError
 from anchor.cli.terminal.output import ERROR, PRECONDITION_FAILED
-from anchor.client import Refused
+from anchor.client import Refused, internal
 from anchor.client.http.connections import JSON_CONTENT, ReadOnlyRequest
 from anchor.client.http.responses import UPGRADING
-from anchor.client.sync_io import run_sync
 from anchor.client.transactions import Key, outcome_of
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import is_encrypted
@@ -72,7 +71,7 @@ def check_plain_writes(
     """
     if ALLOW_PLAIN_SWITCH.flag in plan.switches:
         return
-    may_read = client._read_permission()  # noqa: SLF001 - no public method
+    may_read = internal.read_permission(client)
     keys = filter(may_read, read_keys())
     while group := list(islice(keys, _GROUP_KEYS)):
         prefix = os.path.commonprefix(group) or b""  # noqa: RUF071 - not paths
@@ -102,7 +101,7 @@ def _secrets_among(client: Client, keys: list[bytes]) -> list[bytes]:
     reads = {"then": [Key(key).get() for key in keys]}
     request = ReadOnlyRequest("POST", "/txn", json.dumps(reads).encode(), JSON_CONTENT)
     try:
-        response = run_sync(client._operations._call(request, None))  # noqa: SLF001 - ``txn`` counts as a write
+        response = internal.call(client, request)  # ``txn`` counts as a write
     except Refused as error:
         if not _is_final(error):
             raise

@@ -156,22 +156,27 @@ class Config(ConfigView[K], Closing):
             self._mirror.record_error(ClientError(f"updates stopped after a fork: {error}"))
 
 
+def open_configs() -> list[Config[Any]]:
+    """Return this process's blocking configurations that have not been closed."""
+    return list(_open.values())
+
+
 def close_all_of(operations: Operations[Any] | None) -> None:
     """Close the configurations of one client, or of all."""
-    for config in list(_open.values()):
+    for config in open_configs():
         if operations is None or config._operations is operations:  # noqa: SLF001 - not for applications
             config.close()
 
 
 def _continue_all_in_child() -> None:
-    for config in list(_open.values()):
+    for config in open_configs():
         config._continue_in_child()  # noqa: SLF001 - not for applications
 
 
 def _start_deferred() -> None:
     """Start the updates in a worker of uWSGI, whose values are as old as its parent process."""
     deadline = clock() + CATCH_UP_SECONDS
-    for config in list(_open.values()):
+    for config in open_configs():
         config._catch_up(deadline)  # noqa: SLF001 - not for applications
 
 

@@ -7,7 +7,7 @@ import json
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.client import Client, Refused, Unreachable
+from anchor.client import Client, Refused, Unreachable, internal
 from anchor.client.editing import save_edit
 from anchor.client.entries import HistoryChange, entry_of, page_of, path_of
 from anchor.client.http.connections import Request
@@ -98,7 +98,7 @@ class DashboardClient(Client):
         request = page_request(
             "/kv", "linearizable", prefix=prefix, after=after, limit=limit, **selection
         )
-        return page_of(readable_page(self._call, request, prefix))
+        return page_of(readable_page(self, request, prefix))
 
     def save(self, key: bytes, original: bytes | None, edited: bytes) -> int:
         """Save a value as ``edit`` does, and return the revision; may raise EditConflictError."""
@@ -111,7 +111,7 @@ class DashboardClient(Client):
         """
         headers = {} if mod_index is None else {"If-Match": f'"{mod_index:d}"'}
         request = Request("DELETE", path_of(key), None, headers)
-        response = run_sync(self._operations._write(request, None))  # noqa: SLF001 - for its headers
+        response = internal.write(self, request)
         return None if response.headers.get("X-Deleted") == "0" else revision_of(response)
 
     def services_and_rollouts(self) -> Overview:
@@ -122,7 +122,7 @@ class DashboardClient(Client):
         """Read the first page of readable locks with a prefix; None if there is no ``/locks``."""
         request = page_request("/locks", "stale", prefix=prefix)
         try:
-            response = readable_page(self._call, request, prefix)
+            response = readable_page(self, request, prefix)
         except Refused as error:
             if error.status == 404:
                 return None
@@ -134,7 +134,7 @@ class DashboardClient(Client):
         """Yield the lines of ``POST /bench``. Close the generator at the result, or to stop."""
         headers = {"Accept": "application/x-ndjson", "Content-Type": "application/json"}
         request = Request("POST", "/bench", json.dumps(fields).encode(), headers, is_streaming=True)
-        response = self._call(request, _BENCH_SILENCE_SECONDS)
+        response = internal.call(self, request, _BENCH_SILENCE_SECONDS)
         if response.stream is None:
             raise not_anchor(response)
         with contextlib.closing(response.stream) as stream:
@@ -148,4 +148,4 @@ class DashboardClient(Client):
 
     def _read(self, key: bytes, query: str = "") -> Response:
         path = path_of(key, query)
-        return self._call(Request("GET", path).with_headers(Accept="application/json"), None)
+        return internal.call(self, Request("GET", path).with_headers(Accept="application/json"))

@@ -8,8 +8,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.agent.delivery.rollout.survey import Survey, find_rollouts, if_available
-from anchor.agent.delivery.source import with_consistency
-from anchor.client import Refused
+from anchor.client import Refused, internal
 from anchor.client.partial_listing import readable_values
 from anchor.conventions import instances, rollouts
 from anchor.conventions.instance_states import HEALTHY, MAINTENANCE, state_prefix, states_of
@@ -114,7 +113,7 @@ def _read_rollout(client: Client, name: str) -> Row:
     root = rollouts.root_of(name)
     row = Row(root, "rollout", name, "unknown", Severity.WARNING, "cannot read its hosts' keys")
     with if_available():
-        survey = Survey(with_consistency(client, CONSISTENCY), root)
+        survey = Survey(internal.with_consistency(client, CONSISTENCY), root)
         hosts = survey.read()
         obstacle = next((each for each in hosts if each.is_obstacle), None)
         row = rollout_row(name, hosts, survey.cause_of(obstacle) if obstacle else None)

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from anchor.client import Client, ClientError, Compacted, Refused
+from anchor.client import Client, ClientError, Compacted, Refused, internal
 from anchor.client.core.backoff import Delays
 from anchor.client.http.responses import UPGRADING
 
@@ -114,7 +114,7 @@ class WatchThread:
             Client([self.endpoint], sessions=False) as client,
             client.watch(prefix=self.prefix, since=self.since, on_quiet=self._advance) as watch,
         ):
-            watch._source.check_chunk = _StreamCheck()  # noqa: SLF001 - not for applications
+            internal.check_chunks(watch, _StreamCheck())
             self._watch = watch
             if self._stopped.is_set():
                 return

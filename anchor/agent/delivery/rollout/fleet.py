@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.source import last_changes, read_entries, read_input
-from anchor.client import ClientError, Compacted, Key, Lock, Locked, Refused
+from anchor.client import ClientError, Compacted, Key, Lock, Locked, Refused, internal
 from anchor.client.core.backoff import jittered
 from anchor.client.core.lock_protocol import (
     RELEASE_SECONDS,
@@ -240,7 +240,7 @@ class Turn(LockProtocol):
     """A place in the semaphore, which another thread can give up for good."""
 
     def __init__(self, client: Client, root: bytes, host: str, limit: int) -> None:
-        queue = client._lock_queue(root + TURN.rstrip(b"/"))  # noqa: SLF001 - not for applications
+        queue = internal.operations_of(client).lock_queue(root + TURN.rstrip(b"/"))
         super().__init__(queue, os.fsencode(host), TTL_SECONDS, limit)
         self.is_canceled = False
 
@@ -356,4 +356,4 @@ class Presence:
                 return self._session
         if self._is_closed:
             raise ClientError("the host has left the rollout")
-        return self._client._open_session(TTL_SECONDS, TimeBudget.start(RELEASE_SECONDS))  # noqa: SLF001 - not for applications
+        return internal.open_session(self._client, TTL_SECONDS, TimeBudget.start(RELEASE_SECONDS))

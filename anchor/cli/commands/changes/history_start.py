@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from anchor.cli.terminal.errors import print_note
-from anchor.client import ClientError
+from anchor.client import ClientError, internal
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import json_object, parsing
 
@@ -22,7 +22,7 @@ def note_history_start(client: Client, from_revision: int, consistency: str) -> 
     """Report where an incomplete history begins, if a query from this revision reached there."""
     request = Request("GET", "/revision", headers={"X-Consistency": consistency})
     with suppress(ClientError):
-        response = client._call(request, None)  # noqa: SLF001 - no public method returns the range
+        response = internal.call(client, request)
         available = json_object(response)
         with parsing(response):
             oldest, time = int(available["oldest_revision"]), available["oldest_time"]
@@ -37,7 +37,7 @@ def note_history_start(client: Client, from_revision: int, consistency: str) -> 
 def note_archive(client: Client) -> None:
     """Point to the archive, if the cluster has one and the user may see its status."""
     with suppress(ClientError):
-        if client._may_see_state() and client.status().get("archive"):  # noqa: SLF001 - no public method
+        if internal.may_see_state(client) and client.status().get("archive"):
             print_note(
                 "the archive may have older changes; add --archive LOCATION, "
                 "with the location in the nodes' --backup-to"

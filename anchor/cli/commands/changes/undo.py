@@ -35,7 +35,7 @@ from anchor.cli.undo.coordination import COORDINATION_SWITCH
 from anchor.cli.undo.dialog import Wording, carry_out, show_origin, show_revisions
 from anchor.cli.undo.plan import Plan, PlanFileError, differences
 from anchor.cli.undo.runs import RunChanges, run_of
-from anchor.client import Refused
+from anchor.client import Refused, internal
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import printable
 from anchor.reports.lines import show_key
@@ -167,7 +167,7 @@ def _diff(
 
 def _own_timeline(client: Client) -> str:
     """Return the cluster's ID, with ``_N`` if its timeline is known. A clone has the same ID."""
-    path = "/status" if client._may_see_state() else "/members"  # noqa: SLF001 - no public method
+    path = "/status" if internal.may_see_state(client) else "/members"
     try:
         status = client.administer("GET", path)
     except Refused:  # A proxy may add the credentials of a user who may not see the state.

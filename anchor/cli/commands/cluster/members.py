@@ -17,7 +17,7 @@ from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.routes import await_lookup, run_all
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import NO_LEADER, OK, print_ok, table, write, write_json
-from anchor.client import Client, ClientError
+from anchor.client import Client, ClientError, internal
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import printable
 
@@ -63,7 +63,7 @@ def members(client: Client, plan: RunSubcommand) -> int:
 def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
     """Add the version of each member that is reachable from here, and return their statuses."""
     with suppress(ClientError):
-        if not client._may_see_state(PROBE_TIMEOUT_SECONDS):  # noqa: SLF001 - no public method
+        if not internal.may_see_state(client, PROBE_TIMEOUT_SECONDS):
             return []
     statuses = []
     by_endpoint = {str(each["http_address"]): each for each in members if each.get("http_address")}

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from anchor.agent.delivery.rollout.fleet import Fleet
 from anchor.agent.delivery.rollout.host import Rollout
 from anchor.agent.delivery.single_key import SINGLE_KEY_SUFFIX
-from anchor.agent.delivery.source import with_consistency
 from anchor.agent.delivery.survivor import RevisionRecord, Survivor
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
+from anchor.client import internal
 from anchor.conventions import rollouts
 from anchor.conventions.defaults import MAX_LOCK_HOLDERS
 from anchor.conventions.text import printable
@@ -128,7 +128,7 @@ def rollout_of(client: Client, plan: RunSubcommand) -> Rollout | None:
 
 def reader_of(client: Client, plan: RunSubcommand) -> Client:
     """Return the client that reads the keys from a quorum. A rollout's reads stay linearizable."""
-    return with_consistency(client, "lease") if plan.consistency == "lease" else client
+    return internal.with_consistency(client, "lease") if plan.consistency == "lease" else client
 
 
 def survivor_of(
@@ -154,7 +154,7 @@ def survivor_of(
     return Survivor(
         client=client, prefixes=prefixes, warn=warn, record=record, has_content=has_content,
         min_healthy=plan.options.get("min-healthy"),
-        fleet=_fleet_of(with_consistency(client, "stale"), plan) if has_rollout else None,
+        fleet=_fleet_of(internal.with_consistency(client, "stale"), plan) if has_rollout else None,
     )  # fmt: skip
 
 

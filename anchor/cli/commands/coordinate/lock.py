@@ -25,7 +25,7 @@ from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
 from anchor.cli.parse.subcommands import Subcommand, check_name
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR, LOCKED
-from anchor.client import Client, ClientError, Lock, Locked
+from anchor.client import Client, ClientError, Lock, Locked, internal
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
 from anchor.client.core.lock_protocol import TTL_SECONDS
@@ -149,7 +149,7 @@ class _Holder:
         return clock() < deadline or running.exit_code != -signal.SIGKILL
 
     def _terminate(self, running: Run, held: Lock) -> None:
-        rejection = held._protocol.rejection  # noqa: SLF001 - not for applications
+        rejection = internal.rejection_of(held)
         if rejection is not None and rejection.status in {401, 403}:
             self._reporter.error(rejection)
         self._reporter.error("lock lost", "terminating the command")

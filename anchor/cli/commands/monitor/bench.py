@@ -19,7 +19,7 @@ from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR, OK, write_json
 from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.progress import StatusLine, progress_bar
-from anchor.client import ClientError, Refused
+from anchor.client import ClientError, Refused, internal
 from anchor.client.clock import clock
 from anchor.client.core.retry import CONNECT_SECONDS, TimeBudget
 from anchor.client.http.connections import NotSent, describe_error
@@ -167,7 +167,7 @@ class NetworkTarget:
     def open_session(self, ttl_seconds: int) -> str:
         """Raises ClientError."""
         budget = self._budget(self._client.timeout)
-        self._session = self._client._open_session(ttl_seconds, budget)  # noqa: SLF001 - not for applications
+        self._session = internal.open_session(self._client, ttl_seconds, budget)
         return self._session.id
 
     def keep_alive(self, _session: str) -> None:

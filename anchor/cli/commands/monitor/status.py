@@ -23,7 +23,7 @@ from anchor.cli.terminal.output import (
     write,
     write_json,
 )
-from anchor.client import Client, ClientError, Unreachable
+from anchor.client import Client, ClientError, Unreachable, internal
 from anchor.client.core.backoff import Delays
 from anchor.client.core.retry import MEMBERS
 from anchor.client.http.responses import json_object
@@ -217,7 +217,7 @@ def is_leaderless(client: Client) -> bool:
 
     def fetch(endpoint: str) -> None:
         with suppress(ClientError):
-            views.append(json_object(client._send_once(endpoint, MEMBERS, seconds)))  # noqa: SLF001 - no public method
+            views.append(json_object(internal.send_once(client, endpoint, MEMBERS, seconds)))
 
     run_all(partial(fetch, endpoint) for endpoint in client.endpoints)
     return bool(views) and not any(map(knows_leader, views))

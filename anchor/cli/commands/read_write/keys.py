@@ -55,7 +55,7 @@ from anchor.cli.terminal.output import (
     write,
     write_keys,
 )
-from anchor.client import ClientError, PreconditionFailed, Refused
+from anchor.client import ClientError, PreconditionFailed, Refused, internal
 from anchor.client.entries import bytes_of
 from anchor.client.http.arguments import message_headers, path_of
 from anchor.client.http.connections import Request
@@ -112,7 +112,7 @@ def _read_as_json(client: Client, plan: RunSubcommand, revision: int | None) -> 
     """Return the node's own document, which unlike an ``Entry`` describes the expiry."""
     path = path_of(os.fsencode(plan.operands[0]), f"revision={revision}" if revision else "")
     headers = {"Accept": "application/json", "X-Consistency": plan.consistency}
-    response = client._call(Request("GET", path, None, headers), None)  # noqa: SLF001 - see above
+    response = internal.call(client, Request("GET", path, None, headers))
     return None if response.status == 404 else response.body
 
 
@@ -229,7 +229,7 @@ def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
 
 def _holds_secret(client: Client, key: bytes) -> bool:
     """Read the key, because the Raft log would keep the value of a write whose condition fails."""
-    may_read = client._read_permission()  # noqa: SLF001 - no public method
+    may_read = internal.read_permission(client)
     try:
         return may_read(key) and is_encrypted(client.get(key) or b"")
     except Refused as error:
@@ -246,7 +246,7 @@ def delete(client: Client, plan: RunSubcommand) -> int:
     if "--prefix" in plan.switches:
         return _delete_prefix(client, plan)
     request = Request("DELETE", path_of(key), None, message_headers(plan.options.get("message")))
-    response = run_sync(client._operations._write(request, None))  # noqa: SLF001 - for its headers
+    response = internal.write(client, request)
     print_ok()
     if response.headers.get("X-Deleted") == "0":
         outcome = Effect.NONE.phrase("deleted")
@@ -283,7 +283,7 @@ def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
         run.begin()
         while has_more:
             with run.sending():
-                batch = client._operations.delete_batch(prefix, run.message, None)  # noqa: SLF001 - a run needs each revision
+                batch = internal.operations_of(client).delete_batch(prefix, run.message, None)
                 deleted, revision, has_more = run_sync(batch)
                 count += deleted
                 if deleted:
