@@ -65,6 +65,7 @@ class Hedging:
         self._connect_timeout = connect_timeout
         self._pending: list[Connection] = []
         self._errors: set[tuple[int, bytes] | None] = set()  # None: a copy got no response
+        self._silent_copies = 0  # sent since the original was last the only pending request
 
     async def run(
         self,
@@ -78,7 +79,7 @@ class Hedging:
         ``original`` has carried the request, and then had no response for ``silence`` seconds.
         """
         self._pending = [original]
-        hedge_at, copies = clock(), 0
+        hedge_at = clock()
         try:
             while self._pending:
                 if clock() >= self._deadline:
@@ -86,10 +87,8 @@ class Hedging:
                 if clock() >= hedge_at and original in self._pending:
                     self._pool.distrust(self._endpoint, clock() - silence / 2)
                     if await _needs_copy(original, on_silence):
-                        copies = copies if len(self._pending) > 1 else 0  # those still unanswered
-                        copies += await self._send_copy()
-                    # The intervals grow, because each copy adds to the load of a slow node.
-                    hedge_at = clock() + silence * max(copies + 1, 2 ** (copies - 1))
+                        await self._send_copy()
+                    hedge_at = clock() + silence * _interval_factor(self._silent_copies)
                 is_alone = self._pending == [original]
                 seconds = max(_POLL_SECONDS, hedge_at - clock() if is_alone else 0.0)
                 for connection in self._pending.copy():
@@ -102,13 +101,16 @@ class Hedging:
             for connection in self._pending:
                 connection.close()
 
-    async def _send_copy(self) -> bool:
-        """Return whether a copy was sent."""
+    async def _send_copy(self) -> None:
+        """Send the request on another connection, and count the copy if that succeeds."""
+        has_pending_copies = len(self._pending) > 1
+        if not has_pending_copies:
+            self._silent_copies = 0
         seconds = min(self._connect_timeout, self._deadline - clock())
         try:
             connection = await self._pool.take(self._endpoint, seconds)
         except ClientError:
-            return False
+            return
         self._pending.append(connection)
         if len(self._pending) > 1 + MAX_HEDGES:
             self._discard(self._pending[1], None)
@@ -117,8 +119,8 @@ class Hedging:
             await connection.write_request(self._request, self._deadline)
         except io_errors():
             self._discard(connection, None)
-            return False
-        return True
+        else:
+            self._silent_copies += 1
 
     async def _receive(
         self, connection: Connection, original: Connection, seconds: float
@@ -149,6 +151,11 @@ class Hedging:
         self._pending.remove(connection)
         self._errors.add(error)
         connection.close()
+
+
+def _interval_factor(silent_copies: int) -> float:
+    """Return 1, 2, 3, 4, 8, 16 and so on, because each copy adds to the load of a slow node."""
+    return max(silent_copies + 1, 2.0 ** (silent_copies - 1))
 
 
 async def _needs_copy(original: Connection, on_silence: Callable[[], Awaitable[bool]]) -> bool:
