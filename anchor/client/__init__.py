@@ -54,15 +54,23 @@ Keys and values are bytes. Strings are encoded as UTF-8, and other types raise T
 asyncio
 =======
 
-:mod:`anchor.client.aio` has a ``Client`` with the same methods as coroutines, and the same
-guarantees. It also documents the effects of cancellation.
+:mod:`anchor.client.aio` has a ``Client`` with the same public methods as coroutines, and the
+same guarantees. It also documents the effects of cancellation.
+
+Public names
+============
+
+The names in ``__all__`` and the documented members of those classes are public, here and in
+:mod:`anchor.client.aio`. All other modules and names are internal. anchor's own tools use
+``internal.py`` instead of private attributes.
 
 Implementation
 ==============
 
 The logic is written once, as coroutines in ``core/``. The blocking client (``client.py``) runs them
 over ``sync_io.py``, and the asyncio client over the I/O in ``aio/``. Both send their requests
-through ``http/``. ``compat.py`` keeps the module paths and names of earlier releases importable.
+through ``http/``. ``compat.py`` keeps the module paths and names of releases up to 0.9.0
+importable. The file ``.importlinter`` lists the layers.
 """
 
 import sys as _sys

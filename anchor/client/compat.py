@@ -1,8 +1,9 @@
-"""Keeps the module paths and module-level names of earlier releases importable.
+"""Keeps the module paths and module-level names of the releases up to 0.9.0 importable.
 
 An old path is the same module object as the new one. An old name is a second reference to the
 object, so assigning to it has no effect on the client. New code should use only the names that
-:mod:`anchor.client` and :mod:`anchor.client.aio` export.
+:mod:`anchor.client` and :mod:`anchor.client.aio` export. Later releases offer only those, so a
+module or name that was added after 0.9.0 needs no alias when it moves.
 """
 
 from __future__ import annotations

@@ -1,15 +1,22 @@
-"""The module paths and names of a released ``anchor.client`` can still be imported."""
+"""The names that a released ``anchor.client`` offers can still be imported.
+
+Up to 0.9.0, those are all module paths, and all names without a leading underscore. Later releases
+offer only what ``PUBLIC_PACKAGES`` export, as the manual's Python reference states.
+"""
 
 from __future__ import annotations
 
 import ast
+import importlib
 import json
 import subprocess
 import sys
 from collections import defaultdict
 
 from tests.released.running import require_sources
-from tests.released.versions import RELEASED, ROOT, SINCE_PROTOCOL_5
+from tests.released.versions import RELEASED, ROOT, UP_TO_VERSION_0_9, Released
+
+PUBLIC_PACKAGES = ("anchor.client", "anchor.client.aio", "anchor.testing")
 
 # Runs in a new process, so that the module is imported first, as in a user's program.
 FIND_MISSING = """
@@ -20,7 +27,17 @@ print(json.dumps([name for name in sys.argv[2:] if not hasattr(module, name)]))
 """
 
 
-def public_names(source):
+def exported_names(source):
+    """Return a module's ``__all__``."""
+    (names,) = (
+        ast.literal_eval(statement.value)
+        for statement in ast.parse(source).body
+        if isinstance(statement, ast.Assign) and ast.unparse(statement.targets[0]) == "__all__"
+    )
+    return names
+
+
+def all_names(source):
     """Return the names that a module defines or lists in ``__all__``, without private ones."""
     names = set()
     for statement in ast.parse(source).body:
@@ -50,16 +67,29 @@ def client_modules(sources):
     }
 
 
+def offered_names(released, sources):
+    """Return the names that a release offers, by module."""
+    files = client_modules(sources)
+    if (testing := sources / "anchor/testing/__init__.py").exists():
+        files["anchor.testing"] = testing
+    if released in UP_TO_VERSION_0_9:
+        return {module: all_names(path.read_text()) for module, path in files.items()}
+    return {package: exported_names(files[package].read_text()) for package in PUBLIC_PACKAGES}
+
+
+def test_a_later_release_offers_only_the_exported_names():
+    later = Released("HEAD", protocol=7)
+    assert offered_names(later, ROOT) == {
+        package: importlib.import_module(package).__all__ for package in PUBLIC_PACKAGES
+    }
+
+
 def test_released_module_paths_and_names_can_be_imported():
     """Each module is checked once, with the names that it had in any release."""
     names_by_module = defaultdict(set)
     for released in RELEASED:
-        sources = require_sources(released)
-        files = client_modules(sources)
-        if released in SINCE_PROTOCOL_5:
-            files["anchor.testing"] = sources / "anchor/testing/__init__.py"
-        for module, path in files.items():
-            names_by_module[module].update(public_names(path.read_text()))
+        for module, names in offered_names(released, require_sources(released)).items():
+            names_by_module[module].update(names)
     assert "Refused" in names_by_module["anchor.client.errors"]
     assert "Items" in names_by_module["anchor.client.aio"]
     assert "Node" in names_by_module["anchor.testing"]

@@ -52,6 +52,8 @@ VERSION_0_8 = RELEASED[7]
 """The first release with immediate elections and with the present probation records."""
 VERSION_0_9 = RELEASED[8]
 """The first release with the applied mark, encrypted values and a follower's early commit."""
+UP_TO_VERSION_0_9 = RELEASED[:9]
+"""The releases that did not state which names of the client are public."""
 
 
 class NoHistoryError(Exception):

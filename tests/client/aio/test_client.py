@@ -6,6 +6,7 @@ import asyncio
 import gc
 import http.client
 import inspect
+import re
 import selectors
 import socket
 import time
@@ -56,6 +57,12 @@ def test_both_clients_have_the_same_methods_and_signatures() -> None:
                 continue
             assert inspect.signature(same) == inspect.signature(method), name
             assert inspect.iscoroutinefunction(same) == (name not in not_coroutines)
+
+
+def test_the_methods_that_the_blocking_client_lacks_are_declared_internal() -> None:
+    extra = {name for name in dir(aio.Client) if not hasattr(anchor.client.Client, name)}
+    declared = re.findall(r"``(\w+)``", aio.Client.__doc__ or "")
+    assert declared == sorted(name for name in extra if not name.startswith("_"))
 
 
 @pytest.mark.system
