@@ -37,13 +37,13 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
 
 
-def connect(plan: RunSubcommand, *, sessions: bool = False) -> Client:
+def connect(plan: RunSubcommand, *, sessions: bool = False, logs_in: bool = True) -> Client:
     """Return a client for the plan's endpoints, and put its credentials in the environment."""
     os.environ.update(plan.variables)
     timeout, connect_timeout = plan.timeout_ms / 1000, plan.connect_timeout_ms / 1000
     client = Client(plan.endpoints, timeout=timeout, patience=connect_timeout, sessions=sessions)
     credentials = internal.credentials_of(client)
-    if credentials and credentials.token_command:
+    if logs_in and credentials and credentials.token_command:
         credentials.token_command.log_in()
     return client
 
@@ -64,7 +64,8 @@ def _run_with_client(
     plan: RunSubcommand, subcommand: Subcommand, handler: Callable[[Client, RunSubcommand], int]
 ) -> int:
     subject = " ".join((plan.subcommand, *plan.operands[:1]))
-    with connect(plan, sessions=subcommand.uses_sessions) as client:
+    needs_cluster = subcommand.offline_option not in plan.options
+    with connect(plan, sessions=subcommand.uses_sessions, logs_in=needs_cluster) as client:
         try:
             with _retrying(client, plan.idempotency_key), _showing_searches():
                 return handler(client, plan)

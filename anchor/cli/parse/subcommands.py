@@ -237,6 +237,8 @@ class Subcommand(NamedTuple):
     timeout_ms: int | None = None
     """Its own default for ``--timeout``, if it needs one."""
     uses_sessions: bool = False
+    offline_option: str = ""
+    """The name of the option with which it needs no cluster, and therefore no login."""
     is_short: bool = False
     """Whether it ends so soon that it keeps its :mod:`anchor.cli.deferred_imports`."""
     what_to_check: str = "the members"

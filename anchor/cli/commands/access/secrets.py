@@ -162,6 +162,6 @@ SUBCOMMANDS = {
         page="secrets",
         options=(_FILE_OPTION, IDENTITY_OPTION, *RECIPIENT_OPTIONS, MESSAGE_OPTION),
         check=_check_reencrypt, has_prefix=True, what_to_check="the log",
-        needs_recipients=lambda _: True,
+        needs_recipients=lambda _: True, offline_option="file",
     ),
 }  # fmt: skip

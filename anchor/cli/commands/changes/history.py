@@ -125,7 +125,7 @@ SUBCOMMANDS = {
             switch("no-expiring", "hide the keys with a TTL or lease, such as those of locks"),
         ),
         check=_check, is_read=True, has_prefix=True,
-        is_short=True,
+        is_short=True, offline_option="archive",
     ),
     "diff": Subcommand(
         diff, (0, 1),

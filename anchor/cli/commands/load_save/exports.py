@@ -265,6 +265,6 @@ SUBCOMMANDS = {
             *(each for each in ARCHIVE_OPTIONS if each.name != "identity"), IDENTITY_OPTION,
         ),
         switches=(TYPED_SWITCH, KEEP_CASE_SWITCH, NO_DECRYPT_SWITCH),
-        check=_check_export, is_read=True,
+        check=_check_export, is_read=True, offline_option="archive",
     ),
 }  # fmt: skip
