@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from functools import lru_cache
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias, cast
 
 from google.protobuf.message import DecodeError
 
@@ -238,7 +238,7 @@ def _decode_rest(
     clock_ms = message.clock_ms
     if clock_ms > MAX_CLOCK_MS:
         raise MalformedPayloadError(f"the batch's clock of {clock_ms} ms is out of range")
-    others: list[Command] = [*filter(None, decoded)]  # A None occurs only with ``commands``.
+    others = cast("list[Command]", [*decoded])  # A None occurs only with ``message.commands``.
     if message.commands:
         commands = iter(message.commands[:])
         others = [each or decode_transaction(next(commands).transaction) for each in decoded]
