@@ -1,4 +1,4 @@
-"""Keeps the C allocator's memory close to what the process uses. Only glibc needs this.
+"""Keeps the heap close to what the process uses, and in huge pages. This needs glibc on Linux.
 
 By default each thread has an arena of its own, and free memory in the middle of an arena never
 returns to the system. RocksDB's threads allocate buffers of megabytes for large values, so each
@@ -6,6 +6,11 @@ arena grows to its own peak. One shared arena reuses that memory, and a periodic
 
 Mapping each large buffer separately would also bound the memory, but page faults then double the
 longest event-loop stall.
+
+A request that arrives alone touches hundreds of pages that the processor's TLB no longer maps. Huge
+pages save most of those lookups. They are used only for the memory that is resident after the
+start, which holds the Python code. For later allocations they gave no further gain, and would bring
+back memory that a trim has returned.
 """
 
 from __future__ import annotations
@@ -13,11 +18,17 @@ from __future__ import annotations
 import ctypes
 import mmap
 import platform
+from array import array
+from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import gevent
 
 from anchor.event_loop import aligned_timers
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
@@ -31,6 +42,12 @@ RETAINED_BYTES = 192 << 20
 """Growth up to this much starts no trim: under load the memory would only be faulted in again."""
 IDLE_CHECKS = 300
 """A process that has grown is also trimmed at this interval: it may have freed memory since."""
+
+_MADV_COLLAPSE = 25  # since Linux 6.1; an older kernel rejects it
+_PRESENT = 1 << 63  # in an entry of /proc/self/pagemap
+HUGE_PAGE_BYTES = 2 << 20
+COLLAPSE_CHECK = 5
+"""This check creates the huge pages. A fork splits them, so it recurs every ``IDLE_CHECKS``."""
 
 
 def _is_glibc() -> bool:
@@ -54,12 +71,48 @@ def resident_bytes() -> int:
         return 0
 
 
-def trim_periodically() -> None:
-    """Return free memory to the system whenever that is due. Runs in a greenlet of its own."""
+def resident_ranges() -> list[int]:
+    """Return the addresses of the possible huge pages that are at least half resident.
+
+    ``mincore`` would be simpler, but systemd's filter ``@system-service`` denies it.
+    """
+    addresses, pages = [], HUGE_PAGE_BYTES // mmap.PAGESIZE
+    with suppress(OSError), Path("/proc/self/pagemap").open("rb", buffering=0) as page_map:
+        for address in _anonymous_ranges():
+            page_map.seek(8 * (address // mmap.PAGESIZE))
+            entries = array("Q", page_map.read(8 * pages))
+            if 2 * sum(entry >= _PRESENT for entry in entries) >= pages:
+                addresses.append(address)
+    return addresses
+
+
+def use_huge_pages(addresses: list[int]) -> None:
+    """Turn these ranges into huge pages, where the kernel can. Blocking, GIL released.
+
+    Other threads wait only while the kernel copies one range.
+    """
+    madvise = ctypes.CDLL(None).madvise
+    for address in addresses:
+        madvise(ctypes.c_void_p(address), ctypes.c_size_t(HUGE_PAGE_BYTES), _MADV_COLLAPSE)
+
+
+def _anonymous_ranges() -> Iterator[int]:
+    """Yield the address of each huge page that fits into a writable mapping without a file."""
+    for line in Path("/proc/self/maps").read_bytes().splitlines():
+        span, permissions, _, _, inode, *_ = line.split()
+        if permissions == b"rw-p" and inode == b"0":
+            start, end = (int(each, 16) for each in span.split(b"-"))
+            first = start + -start % HUGE_PAGE_BYTES
+            yield from range(first, end - HUGE_PAGE_BYTES + 1, HUGE_PAGE_BYTES)
+
+
+def maintain_heap() -> None:
+    """Return free memory and create huge pages whenever that is due. Runs in its own greenlet."""
     if not _is_glibc():
         return
-    malloc_trim = ctypes.CDLL(None).malloc_trim
+    malloc_trim, in_thread = ctypes.CDLL(None).malloc_trim, gevent.get_hub().threadpool.apply
     initial_bytes = trimmed_bytes = resident_bytes()
+    huge_pages: list[int] = []
     checks = 0
     while True:
         gevent.sleep(aligned_timers.until(CHECK_SECONDS))
@@ -68,5 +121,8 @@ def trim_periodically() -> None:
         if checks % IDLE_CHECKS:
             base_bytes = max(trimmed_bytes, initial_bytes + RETAINED_BYTES)
         if resident_bytes() > base_bytes + MAX_GROWTH_BYTES:
-            gevent.get_hub().threadpool.apply(malloc_trim, (ctypes.c_size_t(0),))
+            in_thread(malloc_trim, (ctypes.c_size_t(0),))
             trimmed_bytes = resident_bytes()
+        if checks % IDLE_CHECKS == COLLAPSE_CHECK:
+            huge_pages = huge_pages or in_thread(resident_ranges)
+            in_thread(use_huge_pages, (huge_pages,))
