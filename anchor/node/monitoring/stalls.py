@@ -48,8 +48,8 @@ WARNING_SECONDS = 0.1
 """An iteration that takes this much CPU time is logged, at most once per LOG_INTERVAL_SECONDS."""
 LOG_INTERVAL_SECONDS = 10.0
 
-RESOLUTION_SECONDS = 0.002
-"""Shorter iterations are timed together, because each reading of a CPU clock is a system call."""
+RESOLUTION_SECONDS = 0.01
+"""Shorter iterations are only sampled, because each reading of a CPU clock is a system call."""
 
 SAMPLE_SECONDS = 0.03
 """After an iteration of this length, the loop's stack is sampled at this interval."""
@@ -102,7 +102,7 @@ class StallMonitor:
         wall_clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._wall_clock = wall_clock
-        self._next_reading_at = 0.0
+        self._next_reading_at = self._polled_at_wall = 0.0
         self.cpu = RecentMaximum()
         self.wall = RecentMaximum()
         self._cpu_clock = cpu_clock
@@ -119,6 +119,7 @@ class StallMonitor:
 
     def start(self) -> None:
         self._polled_at, self._polled_at_tick = self._cpu_clock(), self._tick_clock()
+        self._polled_at_wall = self._wall_clock()
         # The loop calls a check watcher after every poll.
         self._watcher = gevent.get_hub().loop.check(ref=False)
         self._watcher.start(self._on_poll)
@@ -140,12 +141,14 @@ class StallMonitor:
 
     def _on_poll(self) -> None:
         now = self._wall_clock()
+        began_wall, self._polled_at_wall = self._polled_at_wall, now
         if now < self._next_reading_at:
             return
         self._next_reading_at = now + RESOLUTION_SECONDS
         began, self._polled_at = self._polled_at, self._cpu_clock()
         began_tick, self._polled_at_tick = self._polled_at_tick, self._tick_clock()
         seconds = min(self._polled_at - began, self._polled_at_tick - began_tick + MAX_TICK_SECONDS)
+        seconds = min(seconds, now - began_wall)  # The readings may span earlier iterations too.
         self.cpu.add(seconds)
         if seconds >= SAMPLE_SECONDS:
             self._on_stall(began, seconds)

@@ -53,15 +53,19 @@ def test_work_between_two_polls_is_one_stall(monitored: tuple[StallMonitor, Cloc
     assert monitor.cpu.value == pytest.approx(0.02)
 
 
-def test_short_iterations_are_timed_together() -> None:
+def test_short_iterations_add_neither_to_each_other_nor_to_a_stall() -> None:
     clock = Clock(1.0)
     monitor = StallMonitor(clock, clock, clock)
     monitor.start()
     for _ in range(20):
         clock.now += 0.3 * stalls.RESOLUTION_SECONDS
         yield_to_loop()
+    short_seconds = monitor.cpu.value
+    clock.now += 2 * stalls.RESOLUTION_SECONDS
+    yield_to_loop()
     monitor.stop()
-    assert monitor.cpu.value == pytest.approx(1.2 * stalls.RESOLUTION_SECONDS)
+    assert short_seconds == pytest.approx(0.3 * stalls.RESOLUTION_SECONDS)
+    assert monitor.cpu.value == pytest.approx(2 * stalls.RESOLUTION_SECONDS)
 
 
 @pytest.mark.system
