@@ -554,6 +554,10 @@ class _CallbackCall:
         """Return whether the call was cancelled, has timed out or has lost its connection."""
         return self._call.has_cancelled(others_wait=others_wait)
 
+    def can_respond(self, size: int) -> bool:
+        """Return whether a response of this size would be sent at once."""
+        return self._connection.can_respond(self._call, size)
+
     def respond(self, response: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
         call, connection, accounting = self._call, self._connection, self._server.accounting

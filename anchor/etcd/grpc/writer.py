@@ -115,7 +115,7 @@ class ResponseWriter:
         """Write the buffered frames, and start a greenlet for what the socket does not accept."""
         if self.is_socket_full or self.is_closed or not self._output:
             return
-        data, self._output = b"".join(self._output), []
+        data, self._output, self._streamed_bytes = b"".join(self._output), [], 0
         try:
             sent = self.client.socket.send(data)
         except BlockingIOError:
@@ -147,17 +147,29 @@ class ResponseWriter:
             self.resume_sending()
             self.on_socket_drained()
 
+    def can_respond(self, call: Call, size: int) -> bool:
+        """Return whether a unary response of this size needs neither a wait nor a reservation.
+
+        It must fit a batch. A client that stops reading then leaves two batches unsent at most.
+        """
+        max_bytes = min(call.send_window, self.http.send_window, _BATCH_BYTES) - PREFIX_BYTES
+        return size <= max_bytes and not (self.is_socket_full or self.blocked)
+
     def try_respond(self, call: Call, message: bytes) -> bool:
         """Send a unary response if that needs no waiting. Otherwise return False."""
         if call.is_closed:
             return True
-        if self.is_socket_full or not self.http.reserve_frame(call, len(message) + PREFIX_BYTES):
-            return False
-        call.is_closed = True
-        call.handler.status_counts[0] += 1
-        self.write(frames.unary_response(call.stream_id, message))
-        self.close_call(call)
-        return True
+        if not self.is_socket_full and self.http.reserve_frame(call, len(message) + PREFIX_BYTES):
+            call.is_closed = True
+            call.handler.status_counts[0] += 1
+            self.write(frames.unary_response(call.stream_id, message))
+            self.close_call(call)
+        elif self.can_respond(call, len(message)):
+            call.headers_sent = True
+            self.write(frames.response_headers(call.stream_id))
+            self.try_send(call, [(b"", message)])
+            self.finish(call)
+        return call.is_closed
 
     def try_send(self, call: Call, messages: Sequence[tuple[bytes, bytes]]) -> bool:
         """Send further messages of a stream if that needs no waiting. Otherwise send none.
@@ -179,7 +191,7 @@ class ResponseWriter:
 
     def _on_streamed(self, size: int, max_bytes: int, *, is_first: bool) -> None:
         """Count bytes just added to the output. Flush now above ``max_bytes``, or else soon."""
-        self._streamed_bytes = size if is_first else self._streamed_bytes + size
+        self._streamed_bytes += size
         if self._streamed_bytes > max_bytes:
             self.flush()
         elif is_first and not self._is_corked:

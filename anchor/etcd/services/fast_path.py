@@ -87,6 +87,9 @@ class UnaryCall(Requester, Protocol):
     host: str
     history_message: str
 
+    def can_respond(self, size: int) -> bool:
+        """Return whether a response of this size would be sent at once."""
+
     def respond(self, response: bytes) -> None:
         """Send a serialized response. Never blocks."""
 
@@ -235,7 +238,7 @@ class FastPathService:
             report("a gRPC call", error)
             call.fail(server_error(Code.INTERNAL, CLIENT_MESSAGE))
             return
-        if value_bytes < _LARGE_BYTES:
+        if value_bytes < _LARGE_BYTES or call.can_respond(len(response)):
             call.respond(response)
         else:
             _respond_on_greenlet(call, _stale_read(key), response)
@@ -329,7 +332,7 @@ class FastPathService:
         response = self._member.encode_header(revision) + fields
         shared_seconds = delivery.lookup_seconds  # A slow call reports its own reads too.
         delivery.lookup_seconds += monotonic() - short.started_at
-        if len(response) < _LARGE_BYTES:
+        if len(response) < _LARGE_BYTES or call.can_respond(len(response)):
             call.respond(response)
         else:
             _respond_on_greenlet(call, message, response)

@@ -125,6 +125,28 @@ def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Serve
         assert (headers["grpc-status"], len(data)) == ("0", 1_500_005)
 
 
+@pytest.mark.parametrize("size", [16_379, 16_380, 40_000, 65_531, 65_532])
+def test_a_response_of_several_frames_arrives_whole(server: Server, size: int) -> None:
+    with server.client(window=MIB) as client:
+        client.send(client.range_call(1, b"%d" % size))
+        headers, data = client.read_response(1)
+        assert headers["grpc-status"] == "0"
+        assert data == b"\0" + size.to_bytes(4, "big") + bytes(size)
+
+
+def test_a_client_with_open_windows_that_stops_reading_has_little_outside_the_budget(
+    server: Server,
+) -> None:
+    """The socket takes the first responses. The later ones must reserve their memory."""
+    size, calls, resources = 60_000, 60, server.grpc.resources
+    with server.client(window=1 << 30) as client:
+        client.send(b"".join(client.range_call(2 * i + 1, b"%d" % size) for i in range(calls)))
+        run_until(lambda: server.service.executed == calls)
+        unreserved_bytes = calls * size - resources.sent_bytes - resources.responses.used
+        assert unreserved_bytes <= 2 * writer._BATCH_BYTES
+        assert resources.responses.used > MIB
+
+
 def test_a_write_is_never_executed_twice(server: Server) -> None:
     """Its response overdraws the budget up to a limit instead of waiting."""
     budget = server.grpc.resources.responses

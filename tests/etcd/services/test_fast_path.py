@@ -36,9 +36,13 @@ class Call:
         self.outcome: AsyncResult[bytes] = AsyncResult()
         self.retried = b""
         self.is_cancelled = False
+        self.window = 0
 
     def has_cancelled(self, **_: bool) -> bool:
         return self.is_cancelled
+
+    def can_respond(self, size: int) -> bool:
+        return size <= self.window
 
     def respond(self, response: bytes) -> None:
         self.outcome.set(response)
@@ -99,6 +103,19 @@ def test_a_large_value_is_left_to_the_ordinary_handler(
     call.wait()
     found = service.range(pb.RangeRequest.FromString(call.retried))
     assert [each.value for each in found.kvs] == [LARGE]
+
+
+@pytest.mark.parametrize("range_end", [b"", b"n"])
+@pytest.mark.parametrize(("window", "needs_greenlet"), [(19_000, True), (21_000, False)])
+def test_a_larger_response_needs_a_greenlet_only_if_it_must_wait(
+    fast_path, service, range_end, window, needs_greenlet
+) -> None:
+    service.put(pb.PutRequest(key=b"m", value=bytes(20_000)))
+    request, call = pb.RangeRequest(key=b"m", range_end=range_end), Call()
+    call.window = window
+    assert fast_path.range(request.SerializeToString(), call)
+    assert [len(each.value) for each in pb.RangeResponse.FromString(call.wait()).kvs] == [20_000]
+    assert bool(call.retried) is needs_greenlet
 
 
 def test_each_write_has_its_own_revision(fast_path: FastPathService, service: EtcdService) -> None:
