@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import gevent
-from gevent import get_hub, getcurrent
+from gevent import get_hub
 from gevent.monkey import get_original
 
 from anchor.event_loop import aligned_timers, permanent
@@ -22,8 +22,6 @@ from anchor.storage.applied_mark import encode_mark, write_mark
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-    from greenlet import greenlet
 
     from anchor.fsm import StateMachine
     from anchor.storage import DataDirectory
@@ -45,20 +43,21 @@ def mark_applied(directory: DataDirectory, machine: StateMachine, marked_index: 
 
 
 class LogSyncer:
-    """Runs a blocking sync in the background: ``begin`` starts it and ``wait`` waits for it.
+    """Runs a blocking sync in the background, and then calls ``on_finished`` on the event loop.
 
-    Call ``begin`` again only after ``wait`` has returned. ``wait`` raises the sync's error.
+    That function must not block. It calls ``result``, after which the next sync may begin.
     """
 
-    def __init__(self, sync: Callable[[], None], async_log: RocksLog | None = None) -> None:
+    def __init__(
+        self, sync: Callable[[], None], on_finished: Callable[[], None], async_log: RocksLog | None
+    ) -> None:
         allocate_lock = get_original("_thread", "allocate_lock")
         self._sync = sync
         self._async_log = async_log
-        self._finished = False
+        self._on_finished = on_finished
         self._error: BaseException | None = None
         self._started_at = 0.0
         self._duration_seconds = 0.0
-        self._parked: greenlet | None = None
         self._requests: SimpleQueue[bool] = SimpleQueue()  # False stops the thread
         self._exited: Any = allocate_lock()
         self._exited.acquire()
@@ -79,15 +78,8 @@ class LogSyncer:
         if not self._is_async:
             self._requests.put(True)
 
-    def wait(self) -> float:
-        """Wait until the current or next sync has completed; return its duration in seconds."""
-        while not self._finished:
-            self._parked = getcurrent()
-            try:
-                get_hub().switch()
-            finally:
-                self._parked = None
-        self._finished = False
+    def result(self) -> float:
+        """Return how many seconds the finished sync took, or raise its error."""
         error, self._error = self._error, None
         if error is not None:
             raise error
@@ -112,7 +104,7 @@ class LogSyncer:
         while self._requests.get():
             try:
                 self._sync()
-            except BaseException as error:  # noqa: BLE001 - re-raised by ``wait``
+            except BaseException as error:  # noqa: BLE001 - re-raised by ``result``
                 self._error = error
             self._duration_seconds = time.perf_counter() - self._started_at
             self._watcher.send()
@@ -126,8 +118,3 @@ class LogSyncer:
         self._duration_seconds = time.perf_counter() - self._started_at
         self._is_async = False
         self._on_finished()
-
-    def _on_finished(self) -> None:
-        self._finished = True
-        if self._parked is not None:
-            self._parked.switch()

@@ -5,7 +5,6 @@ The greenlets
 
 ===============  ================================================================================
 work loop        runs the replica whenever there is work (``work_loop.py``)
-persist          waits for each sync of the log, then sends the messages that depend on it
 tick             turns the clock into Raft ticks, and fails requests whose deadline has passed
 applied mark     records how far a restart may replay the log
 scrub            slowly reads all files, to find corruption before the data is needed
@@ -193,7 +192,8 @@ class Node:
         )
 
     def _wire_storage(self, deps: NodeDependencies, loop: WorkLoop) -> None:
-        self._log_syncer = LogSyncer(deps.directory.log.sync, deps.directory.log)
+        log = deps.directory.log
+        self._log_syncer = LogSyncer(log.sync, partial(loop.guard, self._on_synced), log)
         self.snapshots = SnapshotManager(
             deps.directory,
             deps.raft,
@@ -368,7 +368,7 @@ class Node:
             self.raft.campaign()  # the only voter need not wait for an election timeout
         self.replica.planned_protocol = self._deps.max_protocol
         membership = self.membership
-        tasks = [self.loop.run, self._persist, self._tick, self._scrub, self.snapshots.run]
+        tasks = [self.loop.run, self._tick, self._scrub, self.snapshots.run]
         stale_check = StaleDirectoryMonitor(
             self._deps, self.loop.die, membership.single_node.check_peers
         )
@@ -383,7 +383,7 @@ class Node:
             partial(keep_observing, "trimming the caches", self.scanner.trim_caches),
             self.backup_scheduler.run,
             self._archiver.run,
-            partial(keep_observing, "trimming the heap", allocator.trim_periodically),
+            partial(keep_observing, "maintaining the heap", allocator.maintain_heap),
         ]
         self._greenlets = [gevent.spawn(self.loop.guard, task) for task in tasks]
         self.stats.stalls.start()
@@ -473,14 +473,16 @@ class Node:
         if self._machine.revision != self.watches.revision:
             self.watches.changed()
 
-    def _persist(self) -> None:
-        while not self.loop.is_dead:
-            seconds = self._log_syncer.wait()
-            number = self.replica.end_sync()  # first, because peers wait for its acknowledgements
-            self.written(())
-            self.snapshots.on_synced(number)
-            self.loop.step()
-            self.stats.syncs.record(seconds)
+    def _on_synced(self) -> None:
+        """Send the messages that waited for a sync of the log, and start the next one."""
+        if self.loop.is_dead or self.loop.is_stopping:
+            return
+        seconds = self._log_syncer.result()
+        number = self.replica.end_sync()  # first, because peers wait for its acknowledgements
+        self.written(())
+        self.snapshots.on_synced(number)
+        self.loop.step()
+        self.stats.syncs.record(seconds)
 
     def _tick(self) -> None:
         loop = self.loop

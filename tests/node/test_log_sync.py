@@ -8,8 +8,22 @@ import time
 
 import gevent
 import pytest
+from gevent.event import Event
 
 from anchor.node.log_sync import LogSyncer
+
+
+class Syncer(LogSyncer):
+    """A syncer whose results a test can wait for."""
+
+    def __init__(self, sync, async_log=None) -> None:
+        self._has_result = Event()
+        super().__init__(sync, self._has_result.set, async_log)
+
+    def wait(self) -> float:
+        assert self._has_result.wait(5)
+        self._has_result.clear()
+        return self.result()
 
 
 def test_the_sync_runs_in_a_native_thread() -> None:
@@ -20,7 +34,7 @@ def test_the_sync_runs_in_a_native_thread() -> None:
         threads.append(threading.get_ident())
         release.wait(5)
 
-    syncer = LogSyncer(call)
+    syncer = Syncer(call)
     syncer.begin()
     gevent.spawn_later(0.01, release.set)  # runs only if the event loop is not blocked
     assert 0 < syncer.wait() < 5  # seconds
@@ -31,7 +45,7 @@ def test_the_sync_runs_in_a_native_thread() -> None:
 
 def test_each_begin_is_one_sync() -> None:
     calls: list[int] = []
-    syncer = LogSyncer(lambda: calls.append(len(calls)))
+    syncer = Syncer(lambda: calls.append(len(calls)))
     for _ in range(100):
         syncer.begin()
         syncer.wait()
@@ -39,13 +53,13 @@ def test_each_begin_is_one_sync() -> None:
     assert calls == list(range(100))
 
 
-def test_wait_raises_the_error_of_the_sync() -> None:
+def test_the_result_is_the_error_of_the_sync() -> None:
     """A failed fsync must not go unnoticed."""
 
     def call() -> None:
         raise OSError("no")
 
-    syncer = LogSyncer(call)
+    syncer = Syncer(call)
     syncer.begin()
     with pytest.raises(OSError, match="no"):
         syncer.wait()
@@ -60,7 +74,7 @@ def test_stop_waits_for_the_running_sync() -> None:
         time.sleep(0.05)  # a slow disk
         finished.append(True)
 
-    syncer = LogSyncer(call)
+    syncer = Syncer(call)
     syncer.begin()
     assert syncer.stop(5)
     assert finished == [True]
@@ -88,7 +102,7 @@ class AsyncLog:
 
 def test_an_asynchronous_sync_is_preferred_to_the_thread() -> None:
     log, calls = AsyncLog(), []
-    syncer = LogSyncer(lambda: calls.append(log.begun), log)
+    syncer = Syncer(lambda: calls.append(log.begun), log)
     for _ in range(4):
         syncer.begin()
         assert 0 <= syncer.wait() < 5
@@ -102,7 +116,7 @@ def test_an_asynchronous_sync_is_preferred_to_the_thread() -> None:
 
 def test_stop_times_out_on_a_hung_disk() -> None:
     release = threading.Event()
-    syncer = LogSyncer(release.wait)  # type: ignore[arg-type]  # what it returns is dropped
+    syncer = Syncer(release.wait)  # type: ignore[arg-type]  # what it returns is dropped
     syncer.begin()
     assert not syncer.stop(0.02)
     release.set()

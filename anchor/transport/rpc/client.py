@@ -149,8 +149,8 @@ class Connector:
 class ClientCall(Call):
     """An outgoing call, with any number of messages in each direction.
 
-    ``on_message`` and then ``on_end`` (with None on success) run in the connection's reader
-    greenlet. They must not block, because that would delay all calls on the connection.
+    ``on_message`` and then ``on_end`` (with None on success) run on the event loop, and must not
+    block.
     """
 
     def __init__(

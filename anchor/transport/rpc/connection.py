@@ -1,7 +1,8 @@
 """One peer connection: moves bytes between a socket and the HTTP/2 state machine.
 
-One greenlet reads and dispatches to the calls. Senders write to the socket from their own
-greenlets. Neither blocks, so there are no locks, although a message handler may yield.
+The event loop reads and dispatches to the calls without a greenlet, so a message handler must not
+block. Senders write to the socket from their own greenlets, also without blocking. So there are no
+locks.
 
 Bytes that the socket does not accept are kept in a backlog. Senders apply backpressure by checking
 ``Call.is_writable`` first.
@@ -15,10 +16,11 @@ import termios
 from contextlib import suppress
 from fcntl import ioctl
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import gevent
 from gevent import get_hub
+from gevent.event import Event
 from gevent.monkey import get_original
 
 from anchor.http2 import frames
@@ -119,6 +121,8 @@ class RpcConnection:
         self.is_open = True
         # A native socket saves gevent's wrapper call; this class waits for readiness itself.
         self._socket = NativeSocket(fileno=sock.detach())
+        self._readable: Any = get_hub().loop.io(self._socket.fileno(), _READ)
+        self._closed = Event()
         self._on_request = on_request
         self._failure: CallFailed | None = None
         self.backlog = Backlog()  # bytes that the socket has not accepted yet
@@ -218,6 +222,8 @@ class RpcConnection:
         finally:
             writable.stop()
             writable.close()
+        if self.is_open:
+            self._readable.start(self._on_readable)  # The backlog may have paused the reads.
         self.on_window_opened(None)
 
     def replenish(self, size: int) -> None:
@@ -237,6 +243,8 @@ class RpcConnection:
             self.http.send_goaway(code, failure.detail if is_rejection else "")
             self._try_write(b"".join(self._output))
         self.is_open = False
+        self._readable.stop()
+        self._closed.set()
         with suppress(OSError):  # the peer may have closed it already
             self._socket.shutdown(socket.SHUT_RDWR)
 
@@ -271,21 +279,18 @@ class RpcConnection:
         return self._written_bytes - waiting_bytes, waiting_bytes
 
     def read(self) -> None:
-        """Read and dispatch until the connection closes, then fail its calls."""
-        hub = get_hub()
-        readable = hub.loop.io(self._socket.fileno(), _READ)
+        """Let the event loop read until the connection closes, and then fail its calls."""
         try:
             if self._early_data:
                 self._on_received(self._early_data)
-            while self.is_open:
-                hub.wait(readable)
-                self._read_socket()
+            if self.is_open:
+                self._readable.start(self._on_readable)
+            self._closed.wait()
         except OSError as error:
             self.close(_connection_error(error))
         finally:
-            readable.stop()
-            readable.close()
             self.close(CallFailed(Status.UNAVAILABLE, "socket closed"))
+            self._readable.close()
             if self._backlog_writer is not None:  # it uses the socket, and exits now too
                 self._backlog_writer.join()
             self._socket.close()
@@ -293,23 +298,26 @@ class RpcConnection:
             for call in list(self.http.streams.values()):
                 call.on_connection_lost(self._failure)
 
-    def _read_socket(self) -> None:
+    def _on_readable(self) -> None:
         """Handle one read. A server then waits for a client that does not read its responses."""
         try:
-            data = self._socket.recv(self._receive_bytes)
+            self._on_received(self._socket.recv(self._receive_bytes))
         except BlockingIOError:
             return
-        self._read_count += 1
-        TRAFFIC.received_bytes += len(data)
-        self._on_received(data)
+        except OSError as error:
+            self.close(_connection_error(error))
+        except BaseException:  # The event loop reports it, but would leave the connection open.
+            self.close(CallFailed(Status.UNAVAILABLE, "socket closed"))
+            raise
         if self.backlog.size_bytes > _PAUSE_READING_BYTES and self._on_request is not None:
-            assert self._backlog_writer is not None  # noqa: S101 - it sends the backlog
-            self._backlog_writer.join()
+            self._readable.stop()
 
     def _on_received(self, data: bytes) -> None:
         if not data:
             self.close(CallFailed(Status.UNAVAILABLE, "socket closed"))
             return
+        self._read_count += 1
+        TRAFFIC.received_bytes += len(data)
         self._requests_in_read = 0
         try:
             self.http.receive(data)
@@ -325,8 +333,6 @@ class RpcConnection:
             self.flush()
         if self.goaway_code is not None:
             self._shut_down(self.goaway_code)
-        if len(data) >= _RECEIVE_BYTES:
-            gevent.sleep(0)  # yield, so that a continuous sender does not starve other greenlets
 
     def _shut_down(self, code: int) -> None:
         """After GOAWAY, fail the calls that the peer will not serve; close after the rest."""

@@ -510,7 +510,23 @@ def test_server_stops_reading_from_a_client_that_does_not_read(
         flood.join(timeout=0.3)  # the flood must stall
         (flooded,) = server._connections
         assert len(flooded.backlog) < 200_000
-        flood.kill()
+        received_bytes = 0
+        with gevent.Timeout(60):  # The server reads again once the client does.
+            while received_bytes < 600_000 * len(ping):
+                received_bytes += len(flooding.recv(1 << 20))
+        flood.get()
+
+
+def test_an_error_while_reading_closes_the_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise the peer would wait for a connection that no longer reads."""
+    monkeypatch.setattr(RpcServer, "_accept", lambda *_: 1 / 0)
+    monkeypatch.setattr(gevent.get_hub(), "exception_stream", None)
+    with (
+        echo_server() as (address, _),
+        channel_to(address) as channel,
+        pytest.raises(CallFailed, match=r"socket closed|connection reset"),
+    ):
+        channel.call(ONE, b"x", 30)
 
 
 def test_cancelled_call_gets_no_more_messages() -> None:
