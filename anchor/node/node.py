@@ -94,7 +94,7 @@ if TYPE_CHECKING:
     from anchor.node.dependencies import NodeDependencies
     from anchor.node.witness.service import WitnessService
     from anchor.raft import Configuration, Entry, Message, Ready, WitnessRequest
-    from anchor.replica.writes import Batch
+    from anchor.replica.writes import PendingBatch
     from anchor.transport.requests import WitnessAction
 
 _log = logging.getLogger("anchor.node")
@@ -585,7 +585,7 @@ class Node:
         self._transport.send(messages)
         self.stats.round_trips.sent(messages)
 
-    def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
+    def forward_writes(self, leader_id: str, batches: Sequence[PendingBatch]) -> None:
         self.forwarding.forward_writes(leader_id, batches)
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:

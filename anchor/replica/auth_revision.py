@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm import StateMachine
     from anchor.raft import Raft
-    from anchor.replica.writes import Batch
+    from anchor.replica.writes import PendingBatch
 
 
 class StaleAuthRevisionError(RejectedError):
@@ -43,12 +43,12 @@ def check_auth_revision(auth_revision: int, raft: Raft, machine: StateMachine) -
         raise StaleAuthRevisionError("permissions have changed since these writes were authorized")
 
 
-def stamp_auth_revision(batches: Iterable[Batch], version: int) -> None:
+def stamp_auth_revision(batches: Iterable[PendingBatch], version: int) -> None:
     """Set the auth revision of the batches that are being sent for the first time."""
     for batch in batches:
         batch.auth_revision = batch.auth_revision or version
 
 
-def oldest_auth_revision(batches: Iterable[Batch]) -> int:
+def oldest_auth_revision(batches: Iterable[PendingBatch]) -> int:
     """Return the oldest auth revision of the batches."""
     return min(batch.auth_revision for batch in batches)

@@ -44,7 +44,7 @@ from anchor.replica.batch_policy import IMMEDIATE
 from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock, WallClock
 from anchor.replica.reads import ReadQueue
-from anchor.replica.writes import Batch, Pending, WriteQueue
+from anchor.replica.writes import Pending, PendingBatch, WriteQueue
 from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ class ReplicaHost(Protocol):
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message to its recipient."""
 
-    def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
+    def forward_writes(self, leader_id: str, batches: Sequence[PendingBatch]) -> None:
         """Send batches to the leader, and call ``writes_rejected`` if it proposes none of them."""
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
@@ -375,7 +375,9 @@ class Replica:
         else:
             self._request_read_index(respond)
 
-    def writes_rejected(self, batches: Sequence[Batch], error: NodeError | None = None) -> None:
+    def writes_rejected(
+        self, batches: Sequence[PendingBatch], error: NodeError | None = None
+    ) -> None:
         """Handle batches that the leader did not propose: they are sent again after the next tick.
 
         With a persistent ``error``, the queued writes fail instead. If any of the rejected commands
@@ -604,7 +606,7 @@ class Replica:
             and len(configuration.members) == 1
         )
 
-    def _propose(self, batches: Sequence[Batch]) -> None:
+    def _propose(self, batches: Sequence[PendingBatch]) -> None:
         try:
             if self._access_version:
                 check_auth_revision(oldest_auth_revision(batches), self.raft, self.machine)

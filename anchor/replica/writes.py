@@ -120,7 +120,7 @@ _MAX_COUNTED_WRITES = 128  # No batch policy waits for this many.
 
 
 @dataclass(slots=True, eq=False)
-class Batch:
+class PendingBatch:
     """The commands of one log entry, with their waiters."""
 
     is_bulk: bool = False
@@ -197,7 +197,7 @@ def _invalid_write(error: MalformedPayloadError) -> InvalidWrite:
     return InvalidWrite(f"the cluster cannot store this change: {error}")
 
 
-class _Lane(deque[Batch]):
+class _Lane(deque[PendingBatch]):
     """The queued batches of one kind, small or bulk, and how much of that kind is in flight."""
 
     def __init__(self) -> None:
@@ -244,7 +244,7 @@ class WriteQueue:
         self._policy = policy
         self._small, self._bulk = _Lane(), _Lane()
         self._queued_bytes = 0
-        self._in_flight: dict[int, Batch] = {}  # by number, in increasing order
+        self._in_flight: dict[int, PendingBatch] = {}  # by number, in increasing order
         self._round = 0
         self._batches_in_round: dict[int, int] = {}
         self._completed = 0  # commands completed since the last round ended
@@ -265,7 +265,7 @@ class WriteQueue:
         return self._small.rounds >= self.max_rounds and not self._bulk
 
     @property
-    def _queued(self) -> list[Batch]:
+    def _queued(self) -> list[PendingBatch]:
         return [*self._small, *self._bulk]
 
     @property
@@ -307,13 +307,13 @@ class WriteQueue:
         is_bulk = max(sizes, default=0) >= BULK_BYTES
         size_bytes = sum(sizes) + len(author)
         self._reserve(size_bytes, is_bulk=is_bulk)
-        batch = Batch(is_bulk, commands, [author], _EVERY_KEY, [waiter], size_bytes)
+        batch = PendingBatch(is_bulk, commands, [author], _EVERY_KEY, [waiter], size_bytes)
         batch.has_single_waiter = True
         self._lane_of(batch).append(batch)
 
     def _batch_for(
         self, size_bytes: int, replaced_bytes: int, keys: Iterable[bytes | None] | None
-    ) -> Batch:
+    ) -> PendingBatch:
         """Return the batch for a command that writes these keys, or any; raises Overloaded."""
         cost_bytes = size_bytes + replaced_bytes
         is_bulk = cost_bytes >= BULK_BYTES
@@ -326,7 +326,7 @@ class WriteQueue:
             or not batch.keys.isdisjoint(keys)
             or batch.size_bytes + batch.replaced_bytes + cost_bytes > self._max_batch_bytes
         ):
-            batch = Batch(is_bulk=is_bulk)
+            batch = PendingBatch(is_bulk=is_bulk)
             queue.append(batch)
         batch.replaced_bytes += replaced_bytes
         return batch
@@ -342,7 +342,7 @@ class WriteQueue:
         """Return the waiters of the queued writes, which no leader can apply."""
         return [waiter for batch in self._queued for waiter in batch.waiters]
 
-    def take_due(self, leader: Hashable, *, with_bulk: bool = True) -> list[Batch]:
+    def take_due(self, leader: Hashable, *, with_bulk: bool = True) -> list[PendingBatch]:
         """Return the batches to send to ``leader`` now, in number order, and mark them as sent.
 
         Batches that were sent to another leader come first, followed by as many new ones as the
@@ -350,7 +350,7 @@ class WriteQueue:
         continue to wait.
         """
         self._round_bytes = self.round_bytes()
-        to_send: list[Batch] = []
+        to_send: list[PendingBatch] = []
         if leader != self._sent_to:
             to_send = [b for b in self._in_flight.values() if b.sent_to != leader]
             self._sent_to = leader
@@ -380,11 +380,11 @@ class WriteQueue:
     def _has_capacity(self, lane: _Lane) -> bool:
         return lane.rounds < self.max_rounds and lane.in_flight_bytes < self._round_bytes
 
-    def _lane_of(self, batch: Batch) -> _Lane:
+    def _lane_of(self, batch: PendingBatch) -> _Lane:
         return self._bulk if batch.is_bulk else self._small
 
-    def _new_round(self, lane: _Lane) -> Iterable[Batch]:
-        taken: list[Batch] = []
+    def _new_round(self, lane: _Lane) -> Iterable[PendingBatch]:
+        taken: list[PendingBatch] = []
         position = 0
         size_bytes = lane.in_flight_bytes
         in_flight = self._in_flight.values()
@@ -415,7 +415,7 @@ class WriteQueue:
             self._in_flight[batch.number] = batch
         return taken
 
-    def _seal(self, batch: Batch) -> bool:
+    def _seal(self, batch: PendingBatch) -> bool:
         """Number, encode and validate a batch. Return False if all of its writes have failed."""
         batch.number = self._last_number = self._last_number + 1
         while batch.waiters:
@@ -429,7 +429,7 @@ class WriteQueue:
                 return True
         return False
 
-    def rejected(self, batches: Sequence[Batch]) -> None:
+    def rejected(self, batches: Sequence[PendingBatch]) -> None:
         """Handle batches that the leader did not propose: they become due again.
 
         Those that no leader may have proposed are requeued, so that a timeout can still guarantee
@@ -459,7 +459,7 @@ class WriteQueue:
         changed = PermissionsChanged("permissions have changed meanwhile")
         self.reject_queued(lambda _: changed)
 
-    def abandon(self, batches: Sequence[Batch], cause: str) -> None:
+    def abandon(self, batches: Sequence[PendingBatch], cause: str) -> None:
         """Fail those batches with CommitUnknown that are in doubt and cannot be sent again."""
         for batch in batches:
             if self._in_flight.pop(batch.number, None) is not None:
@@ -501,7 +501,7 @@ class WriteQueue:
         self.abandon(covered, "this node installed a snapshot")
         self.connection_lost()
 
-    def _leave_round(self, batch: Batch) -> None:
+    def _leave_round(self, batch: PendingBatch) -> None:
         lane = self._lane_of(batch)
         lane.in_flight_bytes -= batch.size_bytes + batch.replaced_bytes
         remaining = self._batches_in_round[batch.round] - 1
@@ -511,9 +511,11 @@ class WriteQueue:
             del self._batches_in_round[batch.round]
             lane.rounds -= 1
 
-    def _requeue(self, batch: Batch) -> None:
+    def _requeue(self, batch: PendingBatch) -> None:
         # Its number cannot be reused. Its order among the other batches was never guaranteed.
-        fresh = Batch(batch.is_bulk, batch.commands, batch.authors, batch.keys, batch.waiters)
+        fresh = PendingBatch(
+            batch.is_bulk, batch.commands, batch.authors, batch.keys, batch.waiters
+        )
         fresh.replaced_bytes, fresh.auth_revision = batch.replaced_bytes, batch.auth_revision
         fresh.size_bytes, fresh.has_single_waiter = batch.size_bytes, batch.has_single_waiter
         lane = self._lane_of(fresh)
@@ -547,7 +549,7 @@ class WriteQueue:
                     waiter.resolve(self._timeout_error(batch, leader_known))
                     batch.waiters[index] = _EXPIRED
 
-    def _margin_seconds(self, batch: Batch, deadline: float) -> float:
+    def _margin_seconds(self, batch: PendingBatch, deadline: float) -> float:
         """Return how long before their deadline the writes of a queued batch fail.
 
         A bulk write that left with less time than a round takes would load the slow disk, and its
@@ -564,7 +566,7 @@ class WriteQueue:
             lane.extend(waiting)
             lane.deferred = 0
 
-    def _expire_in(self, batch: Batch, now: float, leader_known: Callable[[], bool]) -> int:
+    def _expire_in(self, batch: PendingBatch, now: float, leader_known: Callable[[], bool]) -> int:
         if batch.has_single_waiter:
             return batch.fail_whole(self._timeout_error(batch, leader_known))
         return batch.fail_matching(
@@ -573,7 +575,7 @@ class WriteQueue:
             )
         )
 
-    def _timeout_error(self, batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
+    def _timeout_error(self, batch: PendingBatch, leader_known: Callable[[], bool]) -> NodeError:
         if batch.in_doubt:
             return CommitUnknown("the leader did not confirm the write in time")
         if self.waiting_reason:

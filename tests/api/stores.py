@@ -24,7 +24,7 @@ from anchor.diagnostics.topics import register_topics
 from anchor.fsm import KEY_PREFIX, encode_batch
 from anchor.node import open_node
 from anchor.node.membership import bootstrap_expect
-from anchor.node.requests.request import Read, Txn, Write, execute
+from anchor.node.requests.request import Read, Txn, WriteKey, execute
 from anchor.node.store import Store
 from anchor.settings import VERSION, Settings
 from anchor.storage.log import raft_database
@@ -166,7 +166,7 @@ def _describe(request: Request) -> tuple[object, ...]:
     """Return the entry of a request in ``calls``."""
     if isinstance(request, Read):
         return "read", *request
-    if isinstance(request, Write):
+    if isinstance(request, WriteKey):
         return "write", request.key, request.timeout_seconds
     if isinstance(request, Txn):
         return "transact", request.keys, request.timeout_seconds

@@ -34,14 +34,14 @@ from anchor.raft import (
 from anchor.replica.auth_revision import StaleAuthRevisionError, oldest_auth_revision
 from anchor.replica.errors import DiskFull, NodeError, PermissionsChanged
 from anchor.replica.replica import Replica
-from anchor.replica.writes import Batch
+from anchor.replica.writes import PendingBatch
 from tests.storage.log.memory_log import MemoryLog
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from anchor.raft import Message, Ready
-    from anchor.replica.writes import Batch
+    from anchor.replica.writes import PendingBatch
 
 IDS = ("n1", "n2", "n3")
 TICK_MS = 20
@@ -129,7 +129,7 @@ class FakeHost:
     def send(self, messages: Sequence[Message]) -> None:
         self._world.wire.extend(messages)
 
-    def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
+    def forward_writes(self, leader_id: str, batches: Sequence[PendingBatch]) -> None:
         self._world.forwarded.append((self._id, leader_id, list(batches)))
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
@@ -158,7 +158,7 @@ class World:
         )
         first = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
         self.wire: deque[Message] = deque()
-        self.forwarded: deque[tuple[str, str, list[Batch]]] = deque()
+        self.forwarded: deque[tuple[str, str, list[PendingBatch]]] = deque()
         self.read_requests: deque[tuple[str, str, int, bool, int]] = deque()
         self.cut: set[str] = set()
         self.slow_disks: set[str] = set()
@@ -328,7 +328,7 @@ def elected(via: str = "n1") -> tuple[World, Replica]:
     return world, world.elect(via)
 
 
-def done(batch: Batch) -> BatchOutcome:
+def done(batch: PendingBatch) -> BatchOutcome:
     """Return the outcome of an applied batch."""
     return BatchOutcome(
         7, batch.number, [(0, 1, 1, 1, 0, b"")] * len(batch.commands), replayed=False

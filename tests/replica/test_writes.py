@@ -11,7 +11,7 @@ from anchor.replica.errors import (
     Overloaded,
     Stopping,
 )
-from anchor.replica.writes import MAX_ROUND_BYTES, Batch, WriteQueue
+from anchor.replica.writes import MAX_ROUND_BYTES, PendingBatch, WriteQueue
 from tests.replica.replicas import Client, done
 from tests.support.work import executed_lines
 
@@ -25,7 +25,7 @@ def put(queue: WriteQueue, key: bytes, deadline: float = 10.0) -> Client:
     return client
 
 
-def replayed(batch: Batch) -> BatchOutcome:
+def replayed(batch: PendingBatch) -> BatchOutcome:
     """Return the outcome of a batch that was skipped as replayed."""
     return BatchOutcome(7, batch.number, [], replayed=True)
 

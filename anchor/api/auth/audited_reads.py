@@ -25,7 +25,7 @@ from anchor.fsm import (
     decode_write_options,
     write_options_offset,
 )
-from anchor.node.requests.request import Read, Txn, Write
+from anchor.node.requests.request import Read, Txn, WriteKey
 from anchor.node.store import Store
 from anchor.node.watch.fan_out import watched_range
 from anchor.security.access_policy import current_caller
@@ -112,13 +112,13 @@ class ReadAuditor:
             self._authorizer.audit.record_read(f"{description} ({kind})")
 
     def _submit(self, request: Request, on_done: OnDone) -> None:
-        if isinstance(request, Read | Write) and request.key is not None:
+        if isinstance(request, Read | WriteKey) and request.key is not None:
             if request.key and contains_key(self._audited, request.key):
                 if isinstance(request, Read):
                     self.record("get", [single_key_range(request.key)])
                 elif _has_condition(request.command):
                     self.record("condition", [single_key_range(request.key)])
-        elif isinstance(request, Write | Txn):
+        elif isinstance(request, WriteKey | Txn):
             command = decode_command(request.command)
             if isinstance(command, Transaction):
                 self.record("transaction", accessed_ranges(command)[0])

@@ -39,7 +39,7 @@ from anchor.fsm import (
 from anchor.fsm.encoding.commands import decode_renewal, encode_renewal
 from anchor.fsm.encoding.updates import plain_update_key
 from anchor.node.requests.authors import author_tag
-from anchor.node.requests.request import Read, Txn, Write, WriteAll, execute
+from anchor.node.requests.request import Read, Txn, WriteAll, WriteKey, execute
 from anchor.replica.errors import PermissionsChanged
 from anchor.security.access_policy import Requirement, current_caller
 from anchor.security.permissions import ALL_KEYS, single_key_range
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
 _get_caller = current_caller.get
 
-_COMMANDS = Write, Txn
+_COMMANDS = WriteKey, Txn
 _BY_CONDITION = ", which its condition requires"
 
 
@@ -169,7 +169,7 @@ class AuthorizedRequests:
         is_current = caller.version == self._records.access_version
         if isinstance(request, Read):  # A barrier read returns no data and needs no permission.
             return not request.key or (is_current and request.key.startswith(caller.reads))
-        if not (isinstance(request, Write) and request.key is not None and is_current):
+        if not (isinstance(request, WriteKey) and request.key is not None and is_current):
             return is_current and isinstance(request, Txn) and _allows_txn(caller, request.command)
         command = request.command
         has_no_options = len(command) == 2 + command[1]  # recognizes only short commands
@@ -178,9 +178,9 @@ class AuthorizedRequests:
             or self._ownership.is_known_allowed(caller, command[write_options_offset(command) :])
         )
 
-    def _allowed_renewal(self, caller: Caller, request: Request) -> Write | None:
+    def _allowed_renewal(self, caller: Caller, request: Request) -> WriteKey | None:
         """Return the request as it may be submitted, if it renews a session of the caller."""
-        if not isinstance(request, Write) or request.key is not None:
+        if not isinstance(request, WriteKey) or request.key is not None:
             return None
         command = decode_renewal(request.command)
         if command is None or caller.version != self._records.access_version:
@@ -233,10 +233,10 @@ class AuthorizedRequests:
 
     def _authorized(self, request: Request, check: RequestCheck) -> Request:
         """Return a write request as the caller may submit it; raises NodeError if it is denied."""
-        if isinstance(request, Write) and request.key is not None:
+        if isinstance(request, WriteKey) and request.key is not None:
             command = self._authorize_write(request.command, request.key, check)
             return request._replace(command=command)
-        if isinstance(request, Write | Txn):
+        if isinstance(request, WriteKey | Txn):
             return request._replace(command=self._authorize_command(request.command, check))
         if not isinstance(request, WriteAll):
             raise TypeError(f"a {type(request).__name__} has no single caller to authorize")

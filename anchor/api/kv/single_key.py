@@ -32,7 +32,7 @@ from anchor.event_loop.request_trace import current_message, current_requester
 from anchor.fsm import Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.authors import author_tag, current_author
-from anchor.node.requests.request import Read, Write, wait_for
+from anchor.node.requests.request import Read, WriteKey, wait_for
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, Unauthenticated
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ class SingleKeyHandler:
         author: str,
         message: str,
         requester: Requester | None,
-    ) -> tuple[Read | Write, Encoder]:
+    ) -> tuple[Read | WriteKey, Encoder]:
         """Return the request to submit for a target in origin form, and its encoder.
 
         ``read_body`` is called only for a valid put. Raises a Problem or a NodeError. This blocks
@@ -154,7 +154,7 @@ class SingleKeyHandler:
         if conditions is not None or expiry is not None:
             command = self._with_options(command, conditions, expiry)
         tag = author_tag(author, message)
-        write = Write(command, key, limits.request_timeout, tag, requester)
+        write = WriteKey(command, key, limits.request_timeout, tag, requester)
         return write, partial(self._encode_write, is_put, conditions, expiry)
 
     def _with_options(

@@ -54,7 +54,7 @@ from anchor.fsm.reads import MIN_SCAN_KEYS
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import CHUNK_BYTES
 from anchor.node.requests.authors import author_tag
-from anchor.node.requests.request import Read, Txn, Write
+from anchor.node.requests.request import Read, Txn, WriteKey
 from anchor.replica.errors import NodeError
 from anchor.settings import MAX_KEY_BYTES
 
@@ -160,14 +160,14 @@ class FastPathService:
             command = encode_put(key, put.value)
             if lifetime := lease_expiry(put.lease):
                 command += encode_lifetime(lifetime)
-        request = Write(command, key, self._timeout, self._author_of(call), call)
+        request = WriteKey(command, key, self._timeout, self._author_of(call), call)
         return self._submit(request, call, partial(self._on_written, call))
 
     def delete_range(self, message: bytes, call: UnaryCall) -> bool:
         """Submit a ``DeleteRangeRequest`` that has only a key."""
         if not (key := _only_key(message)):
             return False
-        request = Write(encode_delete(key), key, self._timeout, self._author_of(call), call)
+        request = WriteKey(encode_delete(key), key, self._timeout, self._author_of(call), call)
         return self._submit(request, call, partial(self._on_deleted, call))
 
     def txn(self, message: bytes, call: UnaryCall) -> bool:
@@ -212,7 +212,7 @@ class FastPathService:
         """Return the author of a call's write, which ``submit_as`` replaces with a user."""
         return author_tag(call.host, call.history_message)
 
-    def _submit(self, request: Read | Write | Txn, call: UnaryCall, on_done: OnDone) -> bool:
+    def _submit(self, request: Read | WriteKey | Txn, call: UnaryCall, on_done: OnDone) -> bool:
         if not self._store.state.revision:  # enabling revisions blocks
             return False
         return self._submit_as(

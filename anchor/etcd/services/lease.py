@@ -38,7 +38,7 @@ from anchor.fsm.encoding.commands import encode_renewal
 from anchor.node.consistency import Consistency
 from anchor.node.diskspace.alarms import NOSPACE
 from anchor.node.reads.context import ReadContext
-from anchor.node.requests.request import Write
+from anchor.node.requests.request import WriteKey
 from anchor.node.store import session_client
 from anchor.replica.errors import NodeError, NotSessionOwner
 
@@ -148,7 +148,7 @@ class LeaseService:
                 on_done(to_etcd_error(outcome) if isinstance(outcome, NodeError) else outcome)
 
         command = encode_renewal(_session_number(lease), ANY_TOKEN)
-        self._store.submit(Write(command, None, self._context.timeout_seconds), respond)
+        self._store.submit(WriteKey(command, None, self._context.timeout_seconds), respond)
 
     def time_to_live(
         self, request: pb.LeaseTimeToLiveRequest

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from anchor.raft import Proposed
     from anchor.replica.errors import NodeError
     from anchor.replica.replica import Replica
-    from anchor.replica.writes import Batch
+    from anchor.replica.writes import PendingBatch
     from anchor.transport import ForwardStream, Transport
 
 _log = logging.getLogger("anchor.node")
@@ -65,12 +65,12 @@ class Forwarding:
         self._number = 0
         # By request number: the replica's read-index request, or the forwarded batches.
         self._read_requests: dict[int, int] = {}
-        self._proposals: OrderedDict[int, Sequence[Batch]] = OrderedDict()
+        self._proposals: OrderedDict[int, Sequence[PendingBatch]] = OrderedDict()
         self.renewals = Renewals(replica, self._renew)
 
-    def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
+    def forward_writes(self, leader_id: str, batches: Sequence[PendingBatch]) -> None:
         """Send batches to the leader, in as few messages as their size allows."""
-        part: list[Batch] = []
+        part: list[PendingBatch] = []
         size_bytes = 0
         for batch in batches:
             if part and size_bytes + len(batch.payload) > MAX_REQUEST_BYTES:
@@ -84,7 +84,7 @@ class Forwarding:
         if part:
             self._propose(leader_id, part)
 
-    def _propose(self, leader_id: str, batches: Sequence[Batch]) -> bool:
+    def _propose(self, leader_id: str, batches: Sequence[PendingBatch]) -> bool:
         try:
             stream = self._open(leader_id)
             self._number += 1

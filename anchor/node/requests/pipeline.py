@@ -23,7 +23,7 @@ from anchor.fsm.encoding.records import KEY_PREFIX
 from anchor.node.consistency import Consistency
 from anchor.node.requests import cancellation
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent
-from anchor.node.requests.request import Read, Txn, Write, WriteAll
+from anchor.node.requests.request import Read, Txn, WriteAll, WriteKey
 from anchor.raft import Role
 from anchor.replica.errors import (
     CommitUnknown,
@@ -108,7 +108,7 @@ class RequestPipeline:
             self._open_transactions += 1
         try:
             if (
-                type(request) is Write
+                type(request) is WriteKey
                 and request.key is None
                 and (renewal := decode_renewal(request.command))
             ):
@@ -131,7 +131,7 @@ class RequestPipeline:
         if has_found:
             replica.expire(now)
 
-    def _start_renewal(self, request: Write, session: int, pending: PendingRequest) -> None:
+    def _start_renewal(self, request: WriteKey, session: int, pending: PendingRequest) -> None:
         if self._replica.raft.role is Role.LEADER:
             self._check_write(request)
         else:  # The state of a follower's disk does not matter.
@@ -162,7 +162,7 @@ class RequestPipeline:
     def _admit_write(self, request: WriteRequest, pending: PendingRequest) -> None:
         self._check_write(request)
         writes = self._replica.writes
-        if isinstance(request, Write):
+        if isinstance(request, WriteKey):
             self._replica.write(request.command, request.key, pending, request.author)
         elif isinstance(request, Txn):
             writes.add_transaction(request.command, request.keys, pending, request.author)
@@ -326,7 +326,7 @@ def _as_outcome(error: Exception, kind: type[NodeError] = NodeError) -> NodeErro
 
 
 def _commands_of(request: WriteRequest) -> list[bytes]:
-    return [request.command] if isinstance(request, Write | Txn) else request.commands
+    return [request.command] if isinstance(request, WriteKey | Txn) else request.commands
 
 
 def _batch_outcome(outcome: object) -> object:

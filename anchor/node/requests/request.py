@@ -43,7 +43,7 @@ class Read(NamedTuple):
     requester: Requester | None = None
 
 
-class Write(NamedTuple):
+class WriteKey(NamedTuple):
     """Applies a serialized command that writes one key, or none.
 
     The result is a ``Result``, or a ``SessionResult`` for a session command.
@@ -57,7 +57,7 @@ class Write(NamedTuple):
 
 
 class Txn(NamedTuple):
-    """Like ``Write``, for a transaction that writes these keys; None means any key."""
+    """Like ``WriteKey``, for a transaction that writes these keys; None means any key."""
 
     command: bytes
     keys: frozenset[bytes] | None
@@ -74,7 +74,7 @@ class WriteAll(NamedTuple):
     author: bytes = b""
 
 
-WriteRequest: TypeAlias = Write | Txn | WriteAll
+WriteRequest: TypeAlias = WriteKey | Txn | WriteAll
 Request: TypeAlias = Read | WriteRequest
 OnDone: TypeAlias = "Callable[[Any], None]"
 Submit: TypeAlias = "Callable[[Request, OnDone], None]"
@@ -148,7 +148,7 @@ class BlockingCalls:
         self, command: bytes, key: bytes | None, timeout_seconds: float
     ) -> Result | SessionResult:
         """Apply a serialized command that writes one key, or none."""
-        request = Write(
+        request = WriteKey(
             command, key, timeout_seconds, current_author_tag(), current_requester.get()
         )
         result: Result | SessionResult = execute(self, request)

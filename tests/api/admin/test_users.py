@@ -16,7 +16,7 @@ from anchor.conventions.protocols import (
     TOKEN_DETAILS_PROTOCOL,
 )
 from anchor.node.events import Events
-from anchor.node.requests.request import Request, Write
+from anchor.node.requests.request import Request, WriteKey
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.users import (
     LOGINS,
@@ -108,7 +108,7 @@ def test_a_change_is_authorized_again_after_a_conflict(
     execute = app.store.execute
 
     def lose_race(request: Request) -> object:
-        if isinstance(request, Write):
+        if isinstance(request, WriteKey):
             monkeypatch.setattr(app.store, "execute", execute)
             app.set_access(USER + b"admin", b"")
         return execute(request)

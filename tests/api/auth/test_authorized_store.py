@@ -28,7 +28,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.node.reads.history import HistoryRequest
 from anchor.node.reads.queries import Reads
-from anchor.node.requests.request import Read, Request, Txn, Write, execute
+from anchor.node.requests.request import Read, Request, Txn, WriteKey, execute
 from anchor.node.store import Admin, NodeState, Store
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
@@ -163,7 +163,7 @@ def test_every_key_operation_is_denied_without_permission(app: SecuredApp, name:
 
 @pytest.mark.costly
 @pytest.mark.parametrize(
-    "request_", [Read(KEY, NEWEST, 1.0), Write(encode_put(KEY, b"x"), KEY, 1.0)]
+    "request_", [Read(KEY, NEWEST, 1.0), WriteKey(encode_put(KEY, b"x"), KEY, 1.0)]
 )
 @pytest.mark.parametrize(("token", "current"), [(b"outsider", b"admin"), (b"admin", b"outsider")])
 def test_submit_as_ignores_the_current_caller(app, request_, token, current) -> None:

@@ -11,14 +11,14 @@ from anchor.fsm import DeleteRange, Put, Result, Transaction, encode_command, en
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.node.requests import cancellation
-from anchor.node.requests.request import Read, Txn, Write, wait_for
+from anchor.node.requests.request import Read, Txn, WriteKey, wait_for
 from anchor.replica.errors import CommitUnknown, Rejection, RequestTimeout
 from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
 from tests.support.waiting import run_until
 
 GONE = SimpleNamespace(has_cancelled=lambda **_: True)
 HALF_CLOSED = SimpleNamespace(has_cancelled=lambda others_wait: others_wait)
-PUT = Write(encode_put(b"k", b"v"), b"k", TIMEOUT_SECONDS, requester=GONE)
+PUT = WriteKey(encode_put(b"k", b"v"), b"k", TIMEOUT_SECONDS, requester=GONE)
 READ = Read(b"k", Consistency.LINEARIZABLE, TIMEOUT_SECONDS, GONE)
 
 
@@ -64,7 +64,7 @@ def test_a_read_is_not_looked_up(node):
 @pytest.mark.parametrize(
     "command",
     [
-        fsm.Write(b"k", None),
+        fsm.WriteKey(b"k", None),
         Transaction((), (Put(b"a", b""),), (Transaction((), (DeleteRange(b"k"),)),)),
         fsm.CloseSession(1),
         fsm.KeepAlive(1),

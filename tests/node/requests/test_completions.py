@@ -14,13 +14,13 @@ from anchor.node.requests.completions import (
     MAX_ITERATION_SECONDS,
     PendingRequest,
 )
-from anchor.node.requests.request import Write
+from anchor.node.requests.request import WriteKey
 from tests.node.requests.callbacks import call_back, completion_queue
 
 if TYPE_CHECKING:
     from anchor.node.requests.completions import Completion
 
-REQUEST = Write(b"", None, 1.0)
+REQUEST = WriteKey(b"", None, 1.0)
 
 
 def test_only_the_first_outcome_counts() -> None:

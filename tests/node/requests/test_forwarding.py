@@ -15,7 +15,7 @@ from anchor.fsm import (
     encode_put,
 )
 from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, Forwarding
-from anchor.replica.writes import Batch
+from anchor.replica.writes import PendingBatch
 from anchor.transport import ForwardRequest, ForwardResponse, TransportError
 from tests.replica.replicas import World
 
@@ -33,7 +33,7 @@ class Leader:
     def __init__(self, *, first_breaks: bool) -> None:
         self.breaks = first_breaks
         self.proposed: list[Sequence[bytes]] = []
-        self.rejected: list[Batch] = []
+        self.rejected: list[PendingBatch] = []
         self.leader_id, self.closed = "leader", False
 
     def forward(self, _: str) -> Leader:
@@ -51,14 +51,14 @@ class Leader:
     def close(self) -> None:
         """Do nothing."""
 
-    def writes_rejected(self, batches: Sequence[Batch]) -> None:
+    def writes_rejected(self, batches: Sequence[PendingBatch]) -> None:
         """Record the batches that must be sent again."""
         self.rejected += batches
 
 
-def forward(leader: Leader) -> list[Batch]:
+def forward(leader: Leader) -> list[PendingBatch]:
     """Forward three batches, of which no two fit into one request."""
-    batches = [Batch() for _ in range(3)]
+    batches = [PendingBatch() for _ in range(3)]
     for batch in batches:
         batch.payload = bytes(MAX_REQUEST_BYTES // 2 + 1)
     forwarding = Forwarding(cast("Replica", leader), cast("Transport", leader))

@@ -14,7 +14,7 @@ from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm import Compact, Result, encode_command, encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests import pipeline
-from anchor.node.requests.request import Read, Txn, Write, WriteAll, execute, wait_for
+from anchor.node.requests.request import Read, Txn, WriteAll, WriteKey, execute, wait_for
 from anchor.replica.errors import (
     PermissionsChanged,
     QuotaExceeded,
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 TIMEOUT = 60.0
 PUT = encode_put(b"k", b"v")
-WRITE = Write(PUT, b"k", TIMEOUT)
+WRITE = WriteKey(PUT, b"k", TIMEOUT)
 WRITES: list[Request] = [WRITE, Txn(PUT, frozenset([b"k"]), TIMEOUT), WriteAll([PUT], TIMEOUT)]
 READS: list[Request] = [Read(b"k", level, TIMEOUT) for level in Consistency]
 
@@ -62,7 +62,7 @@ def test_every_request_completes_once_later_and_on_the_event_loop(node: Node) ->
 
 
 def test_a_read_returns_the_revision_of_its_value(node: Node) -> None:
-    result = execute(node.store, Write(encode_put(b"k", b"new"), b"k", TIMEOUT))
+    result = execute(node.store, WriteKey(encode_put(b"k", b"new"), b"k", TIMEOUT))
     for read in READS:
         found, revision = execute(node.store, read)
         assert (found.value, revision) == (b"new", result.revision)

@@ -16,7 +16,7 @@ from anchor.fsm import KeepAlive, OpenSession, SessionResult, encode_command
 from anchor.node.requests import renewal_policy, renewals
 from anchor.node.requests.completions import PendingRequest
 from anchor.node.requests.forwarding import Forwarding
-from anchor.node.requests.request import Write
+from anchor.node.requests.request import WriteKey
 from anchor.replica.errors import CommitUnknown
 from anchor.transport import ForwardRequest, TransportError
 from tests.node.requests.callbacks import completion_queue
@@ -63,7 +63,7 @@ class Pair:
         def call(connection_id: int, command: Command) -> SessionResult | CommitUnknown | None:
             current_requester.set(SimpleNamespace(connection_id=connection_id))
             outcome: AsyncResult[Any] = AsyncResult()
-            request = Write(encode_command(command), None, 0)
+            request = WriteKey(encode_command(command), None, 0)
             pending = PendingRequest(request, outcome.set, completion_queue())
             pending.deadline = deadline
             (via or self.follower).renewals.renew(

@@ -18,7 +18,7 @@ from anchor.fsm import LiveKeys, load_revocations
 from anchor.node.consistency import Consistency
 from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
-from anchor.node.requests.request import Write
+from anchor.node.requests.request import WriteKey
 from anchor.replica.errors import NodeError, Removed
 from tests.fsm.counting import counter_of, finish
 from tests.simulation.world.node import TICK_MS
@@ -187,9 +187,9 @@ class NodeStore:
             return self._machine.get(key)
         return self._node.look_up(key.decode(), committed_index)
 
-    def submit(self, request: Read | Write, on_done: Callable[[object], None]) -> None:
+    def submit(self, request: Read | WriteKey, on_done: Callable[[object], None]) -> None:
         """Serve a request. This blocks, so that the caller never has to wait on gevent's hub."""
-        if isinstance(request, Write):
+        if isinstance(request, WriteKey):
             try:
                 outcome = self.write(request.command, request.key, request.timeout_seconds)
             except NodeError as error:

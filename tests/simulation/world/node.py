@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm import AppliedEntry, BatchOutcome, KeyValue, StateStore
     from anchor.raft import Entry, Message, Ready, WitnessRequest
-    from anchor.replica.writes import Batch, Pending
+    from anchor.replica.writes import Pending, PendingBatch
     from anchor.transport import ForwardRequest, ForwardResponse, Transport
     from tests.simulation.world.cluster import Cluster
     from tests.simulation.world.network import Stream
@@ -588,7 +588,7 @@ class Node(Machine):
                     message if self.knows_offers else without_offers(message)
                 )
 
-    def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
+    def forward_writes(self, leader_id: str, batches: Sequence[PendingBatch]) -> None:
         """Forward writes to the leader."""
         self.forwarding.forward_writes(leader_id, batches)
 
