@@ -26,7 +26,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from build_zipapp import (
     LOCKS,
@@ -40,9 +40,6 @@ from build_zipapp import (
 from tests.support import quick
 from tests.support.plugins.branch_coverage import PURE_PACKAGES
 from tests.support.scale import REDUCED_SCALE
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # The lock files of each step share no package, so they are installed at the same time.
 SMALL = (("runtime", "tests"),)

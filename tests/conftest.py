@@ -8,9 +8,9 @@ import shutil
 import signal
 import sys
 import tempfile
+from collections.abc import Generator
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import is_hypothesis_test, settings
@@ -19,9 +19,6 @@ from anchor.system import gc_tuning
 from tests.support.plugins.branch_coverage import is_traced
 from tests.support.plugins.order import long_tests_first
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
 
 _HAS_SERVER = find_spec("rocksdict") is not None  # see packaging/test_newest_client.py
 if _HAS_SERVER:

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import pytest
 
+from anchor.node.node import Node
 from tests.api.serving import Client, Server, serving
 from tests.api.stores import NodeStore, running_leader, running_store
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.node.node import Node
 
 
 @pytest.fixture(scope="module")

@@ -15,24 +15,20 @@ from __future__ import annotations
 
 import logging
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping
+from pathlib import Path
 
 import gevent
 
 from anchor.api.server.application import fatal
 from anchor.backup.file_format import BackupHeader
+from anchor.node.requests.request import Request
 from anchor.raft import Configuration
 from anchor.replica.errors import Overloaded
 from anchor.storage import StorageError
 from tests.api.serving import SLEEPS
 from tests.api.stores import NodeStore, Part, start_leader
 from tests.api.users import delete_user
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-    from pathlib import Path
-
-    from anchor.node.requests.request import Request
 
 CHUNK_BYTES = 100_000
 _log = logging.getLogger("test")

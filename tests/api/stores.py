@@ -12,33 +12,27 @@ from __future__ import annotations
 
 import inspect
 import os
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 from unittest import mock
 
 import gevent
 
 from anchor.diagnostics.topics import register_topics
-from anchor.fsm import KEY_PREFIX, encode_batch
+from anchor.fsm import KEY_PREFIX, KeyValue, encode_batch
 from anchor.node import open_node
+from anchor.node.dependencies import NodeDependencies
 from anchor.node.membership import bootstrap_expect
-from anchor.node.requests.request import Read, Txn, WriteKey, execute
+from anchor.node.node import Node
+from anchor.node.requests.request import OnDone, Read, Request, Txn, WriteKey, execute
 from anchor.node.store import Store
 from anchor.settings import VERSION, Settings
 from anchor.storage.log import raft_database
 from anchor.storage.state import database
 from tests.api.directories import node_directory
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from anchor.fsm import KeyValue
-    from anchor.node.dependencies import NodeDependencies
-    from anchor.node.node import Node
-    from anchor.node.requests.request import OnDone, Request
 
 FIRST_INDEX = 3  # after the configuration and the leader's no-op
 _ADDRESSES = {"advertise": "127.0.0.1:9001", "http_advertise": "127.0.0.1:8001"}  # never contacted

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
@@ -16,10 +15,8 @@ from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.transport import TargetMember
 from tests.api.problems import problem
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from tests.api.stores import NodeStore
 
 
 @pytest.fixture

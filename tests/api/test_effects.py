@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from base64 import b64encode
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 from falcon.testing import TestClient
@@ -19,12 +20,8 @@ from anchor.node.requests.request import Txn, WriteAll
 from anchor.replica import errors
 from anchor.security.permissions import NO_PERMISSIONS
 from tests.api.auth.secured_app import IN_BOTH_MODES, SecuredApp
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.api.stores import NodeStore
 
 
 def encoded(text: str) -> str:

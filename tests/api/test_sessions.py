@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 from falcon.testing import TestClient
@@ -18,10 +17,8 @@ from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.replica import errors
 from anchor.settings import Settings
 from tests.api.problems import problem
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from tests.api.stores import NodeStore
 
 
 @pytest.fixture

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
 
-from anchor.api.store import with_authorization
+from anchor.api.store import ApiStore, with_authorization
 from anchor.etcd.service import EtcdService
 from anchor.fsm import SetAccess, encode_command
+from anchor.node.store import Store
 from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
-
-if TYPE_CHECKING:
-    from anchor.api.store import ApiStore
-    from anchor.node.store import Store
-    from tests.api.stores import NodeStore
+from tests.api.stores import NodeStore
 
 
 def set_access(store: NodeStore, *changes: tuple[bytes, bytes]) -> None:

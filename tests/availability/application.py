@@ -14,12 +14,9 @@ import os
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable
 
 from anchor.client import Client, ClientError, aio
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
 
 WATCHED = "probes/"
 PAUSE_SECONDS, HOLD_SECONDS = 0.5, 0.8

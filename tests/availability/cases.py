@@ -11,12 +11,10 @@ is called the counterpart: it is the leader if the victim follows, and otherwise
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from itertools import product
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 ROLES = "leader", "follower"
 DIRECTIONS = "in", "out", "both"

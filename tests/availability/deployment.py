@@ -12,18 +12,15 @@ import ssl
 import subprocess
 from itertools import permutations
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from tests.availability.cases import Case
 from tests.benchmarks.comparison.results import ETCD
 from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import ROOT, Cluster, command
+from tests.cluster.processes import ROOT, Cluster, ServerProcess, command
 from tests.etcd.servers import EtcdCluster
 from tests.kubernetes.network import BRIDGE, NAMESPACES, NODE_ADDRESS, Network
 from tests.support.programs.proxies import haproxy_program
-
-if TYPE_CHECKING:
-    from tests.availability.cases import Case
-    from tests.cluster.processes import ServerProcess
 
 PEER_PORT, PORT_BEHIND_PROXY, CLIENT_PORT = 7001, 7002, 8001
 HAPROXY = """

@@ -6,21 +6,15 @@ import os
 import signal
 import subprocess
 import threading
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import chain
-from typing import TYPE_CHECKING
 
-from tests.availability.deployment import CLIENT_PORT, PEER_PORT
-from tests.cluster.processes import children_of
+from tests.availability.cases import Fault
+from tests.availability.deployment import CLIENT_PORT, PEER_PORT, Deployment
+from tests.cluster.processes import ServerProcess, children_of
 from tests.support.programs.nftables import nft
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from tests.availability.cases import Fault
-    from tests.availability.deployment import Deployment
-    from tests.cluster.processes import ServerProcess
 
 OUTAGE_MS, OUTAGE_PERIOD_SECONDS, OUTAGES = 450, 1.5, 3
 PAUSE_SECONDS = 0.55

@@ -5,16 +5,20 @@ from __future__ import annotations
 import base64
 import http.client
 import json
+import subprocess
 import sys
 import threading
 import time
 import uuid
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from tests.availability import application
+from tests.availability.cases import Fault
+from tests.availability.deployment import Deployment
 from tests.availability.injection import Injection
 from tests.availability.outcomes import (
     FALSELY_READY,
@@ -24,16 +28,9 @@ from tests.availability.outcomes import (
     longest_run,
     names_a_path,
 )
+from tests.cluster.processes import ServerProcess
 from tests.support.programs.golang import build_program
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    import subprocess
-    from collections.abc import Iterator
-
-    from tests.availability.cases import Fault
-    from tests.availability.deployment import Deployment
-    from tests.cluster.processes import ServerProcess
 
 ETCD_APPLICATION = Path(__file__).with_name("etcd_application")
 PROBE_PERIOD_SECONDS, PROBE_TIMEOUT_SECONDS = 0.5, 1.4

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from itertools import groupby, pairwise
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
 
 CALL_SECONDS, STREAM_SECONDS, READINESS_SECONDS = 3, 5, 3
 FALSELY_READY, FALSELY_UNREADY = "ready-but-failing", "unready-but-serving"

@@ -7,10 +7,10 @@ import os
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from tests.availability.cases import CASES, REGRESSIONS
+from tests.availability.cases import CASES, REGRESSIONS, Case
 from tests.availability.deployment import Deployment, Store
 from tests.availability.measuring import ETCD_APPLICATION, Observer
 from tests.availability.outcomes import Outcome
@@ -20,11 +20,6 @@ from tests.released.versions import ROOT, VERSION_0_8, sources_of
 from tests.support.programs.golang import build_program
 from tests.support.programs.nftables import find_nft
 from tests.support.programs.proxies import haproxy_program
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from tests.availability.cases import Case
 
 RELEASE = "0.8.0"
 BATCH_CASES = 5

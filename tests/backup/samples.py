@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import io
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.backup.file_format import BackupHeader, BackupReader, encode_backup
 from anchor.backup.file_writer import Backup
 from anchor.backup.restore import InitialMember
 from anchor.fsm import StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member
+from anchor.storage import DataDirectory
 from tests.fsm.entries import command, put
 from tests.storage.builders import configuration, opened
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from anchor.storage import DataDirectory
-
 
 HEADER = BackupHeader(
     cluster_id="c",

@@ -6,7 +6,7 @@ import os
 import random
 from contextlib import ExitStack
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -20,9 +20,6 @@ from anchor.storage.errors import ForeignDirectoryError, LockedError
 from tests.backup.samples import ADDRESSES, follower, three_members
 from tests.fsm.entries import command, entry_of, put
 from tests.storage.builders import copy_at_rest, opened
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 ALONE = {"node1": "127.0.0.1:7001"}
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.backup import restore as restoring
-from anchor.backup.file_format import BackupError, encode_backup
+from anchor.backup.file_format import BackupError, BackupReader, encode_backup
 from anchor.backup.restore import restore
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import SetAccess, StateMachine
@@ -21,11 +21,6 @@ from tests.backup.samples import INITIAL, backup_of, drained, reader
 from tests.fsm.entries import entry_of
 from tests.storage.builders import copy_at_rest, opened
 from tests.storage.snapshots.support import grow
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from anchor.backup.file_format import BackupReader
 
 
 @pytest.fixture

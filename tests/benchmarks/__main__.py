@@ -25,9 +25,9 @@ import argparse
 import json
 import signal
 import sys
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.benchmarks import page
 from tests.benchmarks.comparison import client
@@ -35,17 +35,13 @@ from tests.benchmarks.comparison.apiserver import apiserver, fetch_programs
 from tests.benchmarks.comparison.clusters import Anchor, Etcd, Store
 from tests.benchmarks.comparison.distance import CASES, distance
 from tests.benchmarks.comparison.failover import clients, failover
+from tests.benchmarks.comparison.results import Row
 from tests.benchmarks.comparison.runs import Plan, compare
 from tests.benchmarks.comparison.scale import footprint, growth
 from tests.benchmarks.comparison.workloads import ROWS, draw
 from tests.benchmarks.publishing import saved, tables
 from tests.released.versions import NoHistoryError, sources_of
 from tests.support.programs.debian import NotFoundError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from tests.benchmarks.comparison.results import Row
 
 SECTIONS = {
     each.__name__: each for each in (apiserver, failover, clients, distance, growth, footprint)

@@ -13,22 +13,17 @@ import argparse
 import random
 import sys
 import tempfile
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.availability import runner
-from tests.availability.cases import REGRESSIONS, each_fault_once, matching
+from tests.availability.cases import REGRESSIONS, Case, each_fault_once, matching
+from tests.availability.deployment import Store
 from tests.benchmarks import page
 from tests.benchmarks.comparison.clusters import Etcd
 from tests.benchmarks.comparison.results import OURS, Row
 from tests.benchmarks.publishing import availability, saved
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.availability.cases import Case
-    from tests.availability.deployment import Store
 
 
 def measure(cases: Sequence[Case], options: argparse.Namespace, logs: Path) -> list[Row]:

@@ -17,11 +17,11 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.benchmarks.comparison.delay import Delay
 from tests.benchmarks.harness.wrk import run_wrk, wrk_command
@@ -30,9 +30,6 @@ from tests.kubernetes.dns import DnsServer
 from tests.kubernetes.network import NODE_ADDRESS, Network
 from tests.released.versions import ROOT, VERSION_0_7, sources_of
 from tests.support.programs.nftables import find_nft, nft
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 PARALLEL_SCENARIOS = 2
 OVERLOAD_SECONDS = 15

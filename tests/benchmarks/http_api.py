@@ -19,20 +19,14 @@ import argparse
 import json
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from tests.benchmarks.harness.cases import cases_of
-from tests.benchmarks.harness.measuring import measure, measure_established
+from tests.benchmarks.harness.cases import Case, cases_of
+from tests.benchmarks.harness.measuring import Measurement, measure, measure_established
 from tests.benchmarks.harness.report import ETCD, PLAIN, Report
 from tests.benchmarks.harness.stores import Anchor, Etcd, Store
 from tests.released.versions import NoHistoryError, sources_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.benchmarks.harness.cases import Case
-    from tests.benchmarks.harness.measuring import Measurement
 
 MAX_RUNS_FACTOR = 4  # multiplies the run count while the comparison with a limit is inconclusive
 # With --against, restart the clusters regularly: two clusters of the same code differ by several

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import argparse
 import re
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.benchmarks.publishing import availability, chart, overload, saved, summary, tables
 from tests.cluster.processes import ROOT
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 PAGES = [
     ROOT / f"{each}.md"

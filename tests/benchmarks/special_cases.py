@@ -13,22 +13,18 @@ import random
 import shutil
 import tempfile
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.benchmarks.comparison import client
-from tests.benchmarks.comparison.clusters import Anchor
+from tests.benchmarks.comparison.clusters import Anchor, Cluster
 from tests.benchmarks.comparison.results import Row
 from tests.benchmarks.comparison.runs import Plan, alternating, compare
 from tests.benchmarks.comparison.workloads import ROWS
 from tests.benchmarks.harness import measuring, stores, wrk
 from tests.benchmarks.harness.cases import Case
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.benchmarks.comparison.clusters import Cluster
 
 ROOT = Path(__file__).parents[2]
 REWRITES_PER_SECOND = 100

@@ -18,10 +18,11 @@ import ssl
 import sys
 import tempfile
 import uuid
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from io import BufferedReader
 from pathlib import Path
 from statistics import median, quantiles
-from typing import TYPE_CHECKING
 
 from hpack import Encoder
 
@@ -30,10 +31,6 @@ from tests.cluster.processes import Cluster, NodeProcess, children_of
 from tests.etcd.grpc import raw_client as h2
 from tests.security.issuers import FakeIssuer
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from io import BufferedReader
 
 CLIENTS = 16  # each has one request in a wave
 KEY, VALUE = "shop/pool", "v" * 256

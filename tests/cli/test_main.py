@@ -6,7 +6,7 @@ import json
 import socket
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,9 +14,6 @@ from anchor.cli.usage.help import program_name
 from anchor.settings import VERSION
 from tests.cli.processes import ROOT, environment, run
 from tests.support.ports import free_ports
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

@@ -9,19 +9,15 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from functools import partial
 from types import CodeType
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 import pytest
 
 from anchor.client import Client, aio
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterator
-
-    from anchor.client.aio.lock import Lock
+from anchor.client.aio.lock import Lock
 
 
 class BackgroundLoop:

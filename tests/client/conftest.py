@@ -5,16 +5,13 @@ from __future__ import annotations
 import contextlib
 import socket
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import pytest
 
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.client.fakes import RecordedSleep, SuspendableMachine
 from tests.support.plugins.tiers import UNSUPPORTED
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 __all__ = ["client_kind", "pytest_generate_tests"]
 

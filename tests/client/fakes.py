@@ -11,18 +11,16 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from io import BufferedIOBase
 from itertools import chain, repeat
-from typing import TYPE_CHECKING, Self
+from types import TracebackType
+from typing import Self
 
 import pytest
 
 from anchor.client import Client, ClientError
 from tests.client.fake_cluster import FakeCluster, is_for_a_hint
 from tests.client.replies import ReceivedRequest, Reply, json_reply, problem
-
-if TYPE_CHECKING:
-    from io import BufferedIOBase
-    from types import TracebackType
 
 __all__ = ["Act", "FakeCluster", "FakeNode", "ReceivedRequest", "Reply", "json_reply", "problem"]
 

@@ -6,7 +6,7 @@ import os
 import select
 import socket
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 from urllib.parse import unquote_to_bytes
 
 import pytest
@@ -19,13 +19,17 @@ from anchor.client.core.backoff import BACKOFF_SECONDS, MAX_BACKOFF_SECONDS
 from anchor.client.download import open_download
 from anchor.client.http.connections import Request
 from anchor.settings import split_address
-from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, json_reply, problem
+from tests.client.fakes import (
+    Act,
+    FakeCluster,
+    FakeNode,
+    RecordedSleep,
+    Reply,
+    SuspendableMachine,
+    json_reply,
+    problem,
+)
 from tests.support.stopwatch import Stopwatch
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.client.fakes import RecordedSleep, SuspendableMachine
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 

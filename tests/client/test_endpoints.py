@@ -3,30 +3,27 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from threading import Event
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
 from anchor.client import Client, Unreachable, aio
 from anchor.client.clock import clock
 from anchor.client.core.retry import DISCOVERY_TIMEOUT_SECONDS
+from anchor.client.http.connections import Request, Response
 from tests.client.fakes import (
     Act,
     FakeCluster,
     FakeNode,
     ReceivedRequest,
+    RecordedSleep,
     Reply,
     json_reply,
     problem,
 )
 from tests.support.stopwatch import Stopwatch
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.client.http.connections import Request, Response
-    from tests.client.fakes import RecordedSleep
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import socket
 import threading
+from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -17,9 +18,6 @@ from anchor.client.http.connections import Request
 from anchor.client.http.resolver import Name
 from anchor.settings import split_address
 from tests.client.fakes import FakeNode, Reply
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 class SlowDns:

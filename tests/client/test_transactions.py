@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.client import Client, Compacted, Entry, Key, Outcome, Refused, Result
-from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
-
-if TYPE_CHECKING:
-    from tests.client.fakes import RecordedSleep
+from tests.client.fakes import (
+    Act,
+    FakeNode,
+    ReceivedRequest,
+    RecordedSleep,
+    Reply,
+    json_reply,
+    problem,
+)
 
 ENTRY = {
     "value": "/w==", "encoding": "base64", "create_index": 1, "mod_index": 2, "version": 3,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,13 +13,17 @@ from anchor.client import Client, CommitUnknown, NoLeader, PreconditionFailed, R
 from anchor.client.clock import clock
 from anchor.client.core import retry
 from tests.client.fake_cluster import json_reply
-from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
+from tests.client.fakes import (
+    Act,
+    FakeCluster,
+    FakeNode,
+    ReceivedRequest,
+    RecordedSleep,
+    Reply,
+    SuspendableMachine,
+    problem,
+)
 from tests.support.stopwatch import Stopwatch
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.client.fakes import RecordedSleep, SuspendableMachine
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 UNKNOWN = problem(504, "commit_unknown")

@@ -17,17 +17,14 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.cluster.harness.counter_client import ClientStats, CounterClient, ServerError
 from tests.cluster.harness.leader_faults import LeaderFaults
 from tests.cluster.processes import Cluster, running_cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
 
 CLIENTS = 16
 COUNTERS = [f"counter{number}" for number in range(4)]

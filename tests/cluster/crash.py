@@ -15,15 +15,12 @@ import time
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from anchor.system.failpoints import POINTS, VARIABLE
 from tests.cluster.harness.writers import PAUSE_SECONDS, Writers, missing_keys
-from tests.cluster.processes import Cluster, running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from tests.cluster.processes import NodeProcess
 
 MAX_LEADER_CHANGES = 3  # how often the leader is stopped so that the victim may take over
 SAMPLE_SIZE = 300  # keys checked per round

@@ -20,14 +20,12 @@ import socket
 import subprocess
 import sys
 import threading
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from anchor.system import failpoints
 from tests.cluster import fork_server
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 VARIABLE = "TEST_FORK"
 # The nodes of a cluster come from different servers, so that their hash seeds differ. Otherwise a

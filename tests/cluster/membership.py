@@ -23,18 +23,16 @@ import tempfile
 import threading
 import time
 from collections import Counter
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from tests.cluster.harness.configuration_monitor import ConfigurationMonitor
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 MAX_GAP_SECONDS = 3.0
 SLOTS = 7

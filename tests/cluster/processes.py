@@ -18,9 +18,10 @@ import subprocess
 import sys
 import uuid
 from abc import ABC, abstractmethod
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 from anchor.client.sync_io import close_abandoned_socket
 from anchor.conventions.protocols import NEWEST_PROTOCOL
@@ -28,10 +29,6 @@ from anchor.raft import Configuration, Member
 from tests.cluster import forking
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterator, Mapping, Sequence
-
 
 ROOT = Path(__file__).resolve().parents[2]
 

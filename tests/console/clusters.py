@@ -4,17 +4,12 @@ from __future__ import annotations
 
 import json
 import subprocess
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import command
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster
+from tests.cluster.processes import Cluster, command
 
 
 @contextmanager

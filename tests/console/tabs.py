@@ -2,16 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, Request, expect
 
-from playwright.sync_api import expect
-
-from tests.cluster.processes import RESPONSE_SECONDS
-
-if TYPE_CHECKING:
-    from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, Request
-
-    from tests.cluster.processes import NodeProcess
+from tests.cluster.processes import RESPONSE_SECONDS, NodeProcess
 
 DESKTOP = {"width": 1280, "height": 800}
 PHONE = {"width": 375, "height": 740}

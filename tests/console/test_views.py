@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from playwright.sync_api import expect
 
-if TYPE_CHECKING:
-    from tests.cluster.processes import Cluster
-    from tests.console.tabs import Tabs
+from tests.cluster.processes import Cluster
+from tests.console.tabs import Tabs
 
 LIST_VIEWS = """async () => {
   const main = document.querySelector("script[type=module]").src;

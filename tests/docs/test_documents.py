@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -16,9 +16,6 @@ from anchor.testing import plugin
 from tests.agent.discovery.page import COMMANDS as DISCOVERY_COMMANDS
 from tests.docs import reference
 from tests.docs.pages import PAGES, README, ROOT
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 DOCUMENTS = [README, *PAGES, *ROOT.glob("tests/**/*.md"), *ROOT.glob(".github/*.md")]
 

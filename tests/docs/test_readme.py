@@ -7,9 +7,9 @@ import re
 import shutil
 import signal
 import subprocess
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 import yaml
@@ -21,9 +21,6 @@ from tests.packaging.built_file import PATH, copy_cache, pyz, pyz_cache
 from tests.packaging.containers import OFFLINE
 from tests.support.waiting import eventually
 from tests.tui.pty_terminal import Terminal
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 __all__ = ["pyz", "pyz_cache"]
 

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import pytest
 
+from anchor.etcd.service import EtcdService
+from anchor.node.node import Node
 from tests.api.users import plain_service
 from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.etcd.service import EtcdService
-    from anchor.node.node import Node
 
 
 @pytest.fixture(scope="module")

@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import queue
 import threading
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
+from pathlib import Path
 from socket import SHUT_RDWR
-from typing import TYPE_CHECKING
 
 import grpc
 from google.protobuf.json_format import MessageToJson
@@ -20,10 +21,6 @@ from tests.cluster.harness.clocks import HostClock
 from tests.cluster.processes import Cluster
 from tests.cluster.shims import compile_shim
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 PASSWORD = "pw"  # noqa: S105 - a test password
 DAY_SECONDS = 86_400

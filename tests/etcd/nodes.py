@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import gevent
 
@@ -12,18 +13,13 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.responses.large import LargeResponse, serialize
 from anchor.etcd.service import EtcdService
 from anchor.node import open_node
+from anchor.node.node import Node
+from anchor.node.requests.request import OnDone, Request
 from anchor.replica.errors import NodeError
 from anchor.security.access_policy import Policy
 from anchor.settings import VERSION, Settings
 from tests.support.ports import free_ports
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from anchor.node.node import Node
-    from anchor.node.requests.request import OnDone, Request
 
 TIMEOUT_SECONDS = 60.0  # generous: the machine may be busy with other tests
 

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import http.client
 import json
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any, Self
+from pathlib import Path
+from typing import Any, Self
 
 import grpc
+from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
@@ -20,12 +23,6 @@ from tests.cluster.processes import (
     running_cluster,
 )
 from tests.support.programs.debian import require_packages
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
-
-    from google.protobuf.message import Message
 
 STATUS_SECONDS = 1.0  # a member that has not joined yet accepts connections but does not respond
 # For etcdctl with --user. By default, connecting and checking the password may take only 2 s.

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import gevent
 import pytest
+from google.protobuf.message import Message
 
 from anchor.api.kv.transactions import get_result
 from anchor.etcd import etcd_pb2 as pb
@@ -20,19 +22,12 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse, serialize
 from anchor.event_loop import yielding
 from anchor.event_loop.request_trace import current_requester
+from anchor.node.node import Node
 from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, CHUNK_BYTES, SCAN_SLOTS, SPARE_BYTES
 from anchor.storage import rocks
 from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, materialize, running_node
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from google.protobuf.message import Message
-
-    from anchor.node.node import Node
 
 pytestmark = pytest.mark.system
 

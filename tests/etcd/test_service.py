@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from anchor.etcd import election_pb2, etcd_pb2, health_pb2, lock_pb2
-from anchor.etcd.methods import METHODS
+from anchor.etcd.methods import METHODS, Service
+from anchor.node.node import Node
 from tests.api.users import plain_service
-
-if TYPE_CHECKING:
-    from anchor.etcd.methods import Service
-    from anchor.node.node import Node
 
 
 def test_service_implements_every_method(node: Node) -> None:

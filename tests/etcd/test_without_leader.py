@@ -7,8 +7,8 @@ import select
 import socket
 import struct
 from contextlib import ExitStack, closing
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -18,9 +18,6 @@ from tests.cluster.processes import running_cluster
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, END_STREAM, HEADERS, RawClient, frame
 from tests.etcd.servers import Stubs
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

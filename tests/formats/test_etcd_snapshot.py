@@ -10,7 +10,8 @@ import random
 import struct
 import subprocess
 from base64 import b64decode
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -23,10 +24,6 @@ from tests.client.fakes import FakeNode, json_reply, problem
 from tests.etcd.servers import running_anchor, running_etcd
 from tests.formats.samples import run_workload
 from tests.support.programs.debian import require_packages
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
 
 pytestmark = pytest.mark.system
 

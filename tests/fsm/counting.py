@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
-from anchor.node.reads.range_counter import RangeCounter
-
-if TYPE_CHECKING:
-    from anchor.fsm import StateMachine
-    from anchor.fsm.listing import IterableStore
-    from anchor.node.reads.range_counter import Steps
+from anchor.fsm import StateMachine
+from anchor.fsm.listing import IterableStore
+from anchor.node.reads.range_counter import RangeCounter, Steps
 
 _T = TypeVar("_T")
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
+    Command,
     Condition,
     IdempotencyKey,
+    Lifetime,
     OpenSession,
     Result,
     SessionResult,
@@ -19,12 +19,9 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.encoding.commands import encode_write
+from anchor.raft.entry import Entry
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
-
-if TYPE_CHECKING:
-    from anchor.fsm import Command, Lifetime
-    from anchor.raft.entry import Entry
 
 TOKEN = 77
 TTL_MS = 10_000

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from anchor.fsm import (
     Command,
@@ -21,13 +21,9 @@ from anchor.fsm import (
     encode_put,
     revisions_suffix,
 )
+from anchor.fsm.apply.batch import EntryKind
 from anchor.raft.entry import Entry
 from anchor.raft.entry import EntryKind as LogEntryKind
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from anchor.fsm.apply.batch import EntryKind
 
 BY_CLOCK = 2000
 """The first revision of a store that is not new."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from anchor.fsm.encoding.records import (
     ATTACHED_PREFIX,
@@ -13,9 +13,6 @@ from anchor.fsm.encoding.records import (
     decode_value,
 )
 from anchor.fsm.encoding.session_records import NO_KEYS, AttachedKeys, decode_attached
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 def check_expiry_index(records: Mapping[bytes, bytes]) -> None:

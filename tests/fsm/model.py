@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import operator
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from anchor.fsm import (
     AbortReason,
     BumpRevision,
+    Command,
     Compact,
     Comparison,
     DeleteRange,
@@ -26,11 +28,6 @@ from anchor.fsm import (
     Transaction,
     Write,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from anchor.fsm import Command
 
 
 @dataclass

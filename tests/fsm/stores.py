@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from anchor.fsm import bodies
 from anchor.fsm.mvcc.skip_index import SPAN_PREFIX
 from anchor.fsm.queries import ChangesQuery, HistorySource, read_changes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
 
 _AFTER_ALL = b"\xff" * 5000  # keys are shorter
 

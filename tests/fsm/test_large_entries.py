@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from anchor.fsm import (
     CloseSession,
+    Command,
     DeleteRange,
     Lifetime,
     OpenSession,
@@ -19,12 +18,9 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply.history import LARGE_DELETION_KEYS
 from anchor.fsm.machine import LARGE_ENTRY_PAUSES
+from anchor.raft.entry import Entry
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
-
-if TYPE_CHECKING:
-    from anchor.fsm import Command
-    from anchor.raft.entry import Entry
 
 LEASE, TOKEN = 5, 7
 KEYS = [b"k%04d" % number for number in range(LARGE_DELETION_KEYS + 1)]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
 
 import pytest
 from hypothesis import given
@@ -12,9 +12,6 @@ from anchor.fsm import CommonPrefix, ListedKey, ListQuery, StateMachine, list_ke
 from anchor.fsm.listing import export_entries
 from tests.fsm.entries import command, put
 from tests.fsm.stores import DictStore
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 KEYS = st.text("ab/\xff", min_size=1, max_size=4).map(lambda text: text.encode("latin-1"))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import given
@@ -12,12 +11,10 @@ from hypothesis import strategies as st
 from anchor.fsm import StateMachine
 from anchor.fsm.apply.batch import EntryKind
 from anchor.fsm.errors import OutOfOrderError
+from anchor.raft.entry import Entry
 from tests.fsm.entries import Operation, command, entry, legacy_value
 from tests.fsm.separation import check_separated_member
 from tests.fsm.stores import DictStore
-
-if TYPE_CHECKING:
-    from anchor.raft.entry import Entry
 
 pytestmark = pytest.mark.system
 

@@ -7,23 +7,18 @@ failing in the same way, saved to a file, and reported once per failure signatur
 from __future__ import annotations
 
 import hashlib
+import random
 import signal
 import time
 import traceback
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from pathlib import Path
+from types import FrameType
 
 from tests.fuzzing.mutators.mutator import Mutator
-from tests.fuzzing.target import Finding
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Iterator
-    from pathlib import Path
-    from types import FrameType
-
-    from tests.fuzzing.target import Target
+from tests.fuzzing.target import Finding, Target
 
 HUNG_SECONDS = 60
 SHRINKING_SECONDS = 20.0

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
+import random
 import re
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 _INPUT_SPECIFIC = re.compile(
     r"'(?:[^'\\]|\\.)*'|\"(?:[^\"\\]|\\.)*\"|b?['\"].*|0x[0-9a-f]+|-?[0-9]+"

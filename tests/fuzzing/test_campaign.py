@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import random
+from pathlib import Path
 from threading import Event
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,9 +13,6 @@ from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.mutators.protobuf_fields import mutate_protobuf_field, parse
 from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 SEED = b"a long story that comes to a bad end, as such stories do"
 

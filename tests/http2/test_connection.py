@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import pytest
 from h2.config import H2Configuration
@@ -14,6 +13,7 @@ from h2.connection import H2Connection
 from h2.events import (
     ConnectionTerminated,
     DataReceived,
+    Event,
     RequestReceived,
     ResponseReceived,
     StreamEnded,
@@ -38,11 +38,7 @@ from anchor.http2.frames import (
     frame,
 )
 from anchor.http2.grpc_framing import RESPONSE_HEADERS, request_headers
-
-if TYPE_CHECKING:
-    from h2.events import Event
-
-    from anchor.http2.headers import Headers
+from anchor.http2.headers import Headers
 
 LIMITS = Limits(
     max_streams=64, stream_window=100_000, connection_window=1 << 20, max_frame_bytes=64 << 10

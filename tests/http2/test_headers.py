@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 from hpack import Decoder, Encoder
 from hpack.table import HeaderTable
@@ -11,10 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.etcd.grpc.request_head import parse_request_headers
-from anchor.http2.headers import HeaderDecoder, encode_headers
-
-if TYPE_CHECKING:
-    from anchor.http2.headers import Headers
+from anchor.http2.headers import HeaderDecoder, Headers, encode_headers
 
 NAMES = st.sampled_from([name for name, _ in HeaderTable.STATIC_TABLE]) | st.binary(max_size=200)
 VALUES = st.sampled_from([b"", b"a", b"x" * 126, b"x" * 127, b"x" * 255, b"x" * 3000])

@@ -7,9 +7,9 @@ import json
 import os
 import secrets
 import subprocess
+from collections.abc import Iterator
 from contextlib import ExitStack, chdir, closing, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import (
@@ -29,9 +29,6 @@ from tests.kubernetes.kubelet import Kubelet
 from tests.kubernetes.network import NODE_ADDRESS, SERVICES_NETWORK, Network
 from tests.support.programs import nftables
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 PORT = 6443
 CONTROLLERS = (

@@ -7,18 +7,12 @@ moves becomes resolvable with a delay.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-from dnslib import QTYPE, RCODE, RR, A
-from dnslib.server import BaseResolver, DNSLogger, DNSServer
+from dnslib import QTYPE, RCODE, RR, A, DNSRecord
+from dnslib.server import BaseResolver, DNSHandler, DNSLogger, DNSServer
 
 from tests.kubernetes.network import NODE_ADDRESS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dnslib import DNSRecord
-    from dnslib.server import DNSHandler
 
 DOMAIN = "cluster.local"
 CACHE_SECONDS = 5

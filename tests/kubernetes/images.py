@@ -14,15 +14,13 @@ import shlex
 import sys
 import sysconfig
 import venv
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 from tests.kubernetes.programs import run
 from tests.kubernetes.rendering import ROOT
 from tests.released.versions import VERSION_0_7, sources_of
 from tests.support.programs.debian import locked
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 RELEASED_TAG, RELEASED_COMMIT = "0.7.0", VERSION_0_7.commit[:8]
 _PROGRAM = "#!/python/bin/python3 -I\nfrom anchor.__main__ import main\nraise SystemExit(main())\n"

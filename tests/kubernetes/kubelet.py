@@ -8,24 +8,18 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
-from tests.etcd.control_plane.api import ApiError
+from tests.etcd.control_plane.api import Api, ApiError
 from tests.kubernetes.dns import DnsServer
+from tests.kubernetes.images import Image
 from tests.kubernetes.lifecycle import TICK_SECONDS
-from tests.kubernetes.network import NODE_ADDRESS
+from tests.kubernetes.network import NODE_ADDRESS, Network
 from tests.kubernetes.pods import Pod
+from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.services import filters_of, records_of, routes_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-    from pathlib import Path
-
-    from tests.etcd.control_plane.api import Api
-    from tests.kubernetes.images import Image
-    from tests.kubernetes.network import Network
-    from tests.kubernetes.rendering import Manifest
 
 NODE = "node"
 NODE_HOST = "node.example"  # the name by which pods reach a test's own servers

@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import itertools
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.support.programs.nftables import nft
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 BRIDGE = "cni0"
 NODE_ADDRESS = "10.244.0.1"  # also the DNS server's address

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import yaml
 
 from tests.kubernetes.rendering import ROOT, Release, releases
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 DIRECTORY = ROOT / "examples" / "kubernetes"
 COMMAND = "python3 -m tests.kubernetes --render examples/kubernetes"

@@ -5,22 +5,17 @@ from __future__ import annotations
 import subprocess
 import threading
 import time
+from collections.abc import Mapping
 from contextlib import ExitStack, closing
-from typing import TYPE_CHECKING
+from pathlib import Path
 
-from tests.etcd.control_plane.api import ApiError
+from tests.etcd.control_plane.api import Api, ApiError
+from tests.kubernetes.container import Container
+from tests.kubernetes.images import Image
 from tests.kubernetes.lifecycle import TICK_SECONDS, Lifecycle
 from tests.kubernetes.programs import DIE_WITH_PARENT
+from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.specification import Specification
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
-
-    from tests.etcd.control_plane.api import Api
-    from tests.kubernetes.container import Container
-    from tests.kubernetes.images import Image
-    from tests.kubernetes.rendering import Manifest
 
 
 class Pod(threading.Thread):

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Mapping
 from functools import cache
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.etcd.control_plane.kubeadm import VERSION
 from tests.support.programs.conda import require_package
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
 
 # A command prefix. The program ends with the thread that started it, even if pytest is killed.
 DIE_WITH_PARENT = ("setpriv", "--pdeathsig=KILL")

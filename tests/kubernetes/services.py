@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterator
 
 from tests.kubernetes.dns import DOMAIN
 from tests.kubernetes.lifecycle import port_number
 from tests.kubernetes.network import ServiceRoute
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
-
-    from tests.kubernetes.pods import Pod
-    from tests.kubernetes.rendering import Manifest
+from tests.kubernetes.pods import Pod
+from tests.kubernetes.rendering import Manifest
 
 
 def records_of(services: list[Manifest], slices: list[Manifest]) -> dict[str, list[str]]:

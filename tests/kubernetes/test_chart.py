@@ -8,7 +8,8 @@ import shutil
 import subprocess
 import sys
 from fnmatch import fnmatch
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pyrage
 import pytest
@@ -22,14 +23,9 @@ from anchor.cli.usage import manual
 from tests.kubernetes import plain
 from tests.kubernetes.cluster import CommandError, Kubernetes
 from tests.kubernetes.programs import helm, run
-from tests.kubernetes.rendering import CHART, ROOT, Release, releases
+from tests.kubernetes.rendering import CHART, ROOT, Manifest, Release, releases
 from tests.kubernetes.rendering import render_errors as refused
 from tests.kubernetes.validation import pod_of, reference_errors, title
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.kubernetes.rendering import Manifest
 
 NEW: dict[str, object] = {"secure": True, "certificates": {"secret": "own"}}
 CERT_MANAGER: dict[str, object] = {"secure": True, "certificates": {"issuer": {"name": "ours"}}}

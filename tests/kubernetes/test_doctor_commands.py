@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import pytest
 
@@ -12,11 +12,9 @@ from anchor.cli.parse.actions import RunNode
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.parse.parser import parse_command_line
 from anchor.diagnostics.deployments import Pod
+from tests.kubernetes.cluster import Kubernetes
+from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.specification import expand
-
-if TYPE_CHECKING:
-    from tests.kubernetes.cluster import Kubernetes
-    from tests.kubernetes.rendering import Manifest
 
 
 def pod(witness: str = "") -> Pod:

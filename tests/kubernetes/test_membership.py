@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
-from tests.kubernetes.cluster import CommandError
+from tests.kubernetes.cluster import CommandError, Kubernetes
 from tests.kubernetes.images import released_chart
 from tests.kubernetes.steps import expect_members, sync
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from tests.kubernetes.cluster import Kubernetes
 
 
 def test_rollbacks_change_the_members_in_both_directions(kubernetes: Kubernetes) -> None:

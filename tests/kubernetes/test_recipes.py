@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,13 +14,9 @@ from anchor.cli.options.loader import unknown_variables
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand
 from tests.kubernetes.recipes import BLOCKS, manifests, with_service_account
+from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.validation import reference_errors
 from tests.security.issuers import FakeIssuer
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.kubernetes.rendering import Manifest
 
 KEYS = "/tmp/keys.json"  # noqa: S108 - in the pod
 

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.kubernetes.rendering import CHART
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 WARNING = "warning: if an intruder may have made any of them, restore with --users=old"
 QUESTION = "Keep these changes of access? [y/N]"

@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
-from tests.kubernetes.cluster import CommandError
+from tests.kubernetes.cluster import CommandError, Kubernetes
 from tests.kubernetes.images import released_chart
 from tests.kubernetes.rendering import CHART
 from tests.kubernetes.steps import expect_members, paste, run_jobs, runbook, sync, uids
 from tests.released.versions import VERSION_0_8, VERSION_0_9
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from tests.kubernetes.cluster import Kubernetes
 
 pytestmark = pytest.mark.long
 

@@ -9,26 +9,22 @@ import os
 import shutil
 import ssl
 import subprocess
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.security import pki_directory
 from tests.cluster.processes import HttpsConnection, command
+from tests.kubernetes.cluster import Kubernetes
 from tests.kubernetes.kubelet import NODE_HOST
 from tests.kubernetes.network import NODE_ADDRESS
 from tests.kubernetes.programs import DIE_WITH_PARENT, run
+from tests.kubernetes.rendering import Manifest
 from tests.support.programs import minio
 from tests.support.programs.seaweedfs import BUCKET, WRITER
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-    from pathlib import Path
-
-    from tests.kubernetes.cluster import Kubernetes
-    from tests.kubernetes.rendering import Manifest
 
 pytestmark = pytest.mark.long
 

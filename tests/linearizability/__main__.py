@@ -10,19 +10,14 @@ from __future__ import annotations
 import argparse
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from tests.linearizability.checker import check
+from tests.linearizability.checker import Violation, check
 from tests.linearizability.generator import generate_history
+from tests.linearizability.history import Operation
 from tests.linearizability.recording import read_history
 from tests.linearizability.report.page import render_html
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.linearizability.checker import Violation
-    from tests.linearizability.history import Operation
 
 
 def main(arguments: list[str] | None = None) -> int:

@@ -11,16 +11,14 @@ for a history exactly if it holds for each key (Herlihy and Wing, "Linearizabili
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from tests.linearizability.contradictions import contradiction_in
 from tests.linearizability.history import Kind, Operation, Outcome
 from tests.linearizability.report.text import render_text
 from tests.linearizability.search import Search
 from tests.linearizability.shrinking import shrink, without_condition
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
 
 MAX_STATES = 200_000  # takes a few seconds; a key that follows the recording rules needs about 100
 

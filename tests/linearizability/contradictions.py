@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
 from itertools import permutations
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.linearizability.history import Kind, Operation, Outcome
 from tests.linearizability.report.labels import any_of, describe_operation, describe_state
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from collections.abc import Set as AbstractSet
-
-    from tests.linearizability.search import Search
+from tests.linearizability.search import Search
 
 
 class Contradiction(NamedTuple):

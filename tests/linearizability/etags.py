@@ -7,13 +7,11 @@ of unknown outcome whose value was never read.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+from typing import NamedTuple
 
 from tests.linearizability.history import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from collections.abc import Set as AbstractSet
 
 
 class Etags(NamedTuple):

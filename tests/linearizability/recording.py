@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from math import inf
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.linearizability.history import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
 
 
 def write_history(path: Path, history: Iterable[Operation]) -> None:

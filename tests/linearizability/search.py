@@ -22,14 +22,12 @@ Four rules prune the search:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from collections.abc import Iterator, Sequence
+from collections.abc import Set as AbstractSet
+from typing import NamedTuple, TypeVar
 
 from tests.linearizability.etags import resolve
 from tests.linearizability.history import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from collections.abc import Set as AbstractSet
 
 Key = TypeVar("Key")
 

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from textwrap import dedent
-from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.linearizability.brute_force import observed_etags
 from tests.linearizability.builders import delete, get, lasting, lost, put, rejected
 from tests.linearizability.checker import check
+from tests.linearizability.history import Operation
 from tests.linearizability.search import Search
 from tests.linearizability.shrinking import sources_of, without
-
-if TYPE_CHECKING:
-    from tests.linearizability.history import Operation
 
 
 def expect(drawing: str, *history: Operation) -> None:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 from hypothesis import given, settings
 
 from tests.linearizability.brute_force import is_linearizable, observed_etags
 from tests.linearizability.checker import check
+from tests.linearizability.history import Operation
 from tests.linearizability.search import Search
 from tests.linearizability.shrinking import sources_of, without, without_condition
 from tests.linearizability.strategies import (
@@ -16,9 +15,6 @@ from tests.linearizability.strategies import (
     nearly_valid_histories,
     valid_histories,
 )
-
-if TYPE_CHECKING:
-    from tests.linearizability.history import Operation
 
 pytestmark = pytest.mark.system
 

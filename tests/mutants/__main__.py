@@ -9,18 +9,15 @@ import sys
 import tempfile
 import textwrap
 import time
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.mutants.checking import Verdict, check_mutant, pytest_arguments, try_runs
 from tests.mutants.mutant import Mutant, Tested
 from tests.mutants.sources import ROOT, copy_sources
 from tests.mutants.table import MUTANTS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 WIDTH = max(map(len, MUTANTS))
 

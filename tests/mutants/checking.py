@@ -9,16 +9,14 @@ import subprocess
 import sys
 import tempfile
 import threading
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.mutants.mutant import Mutant, Simulated, Tested
 from tests.mutants.simulate import SearchResult, failure_of
 from tests.mutants.sources import Outdated, copy_sources
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 MAX_RUNS = 40  # most mutants are caught by the first simulation run
 TIMEOUT_SECONDS = 600  # for a loaded machine; a few seconds is typical

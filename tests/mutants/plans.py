@@ -6,7 +6,7 @@ detect.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from anchor.fsm import Compact
 from tests.simulation.faults.admin import ChangeMembers, Compaction, Join, LeadershipTransfer
@@ -18,6 +18,7 @@ from tests.simulation.faults.basic import (
     BridgePartition,
     ClockSkew,
     Crash,
+    Fault,
     OneWayPartition,
     Partition,
     Pause,
@@ -27,11 +28,6 @@ from tests.simulation.faults.triggers import Trigger
 from tests.simulation.plan import FAULT_PHASE_MS, Plan
 from tests.simulation.workloads.requests import Deduplication
 from tests.simulation.world.network import NetworkConditions
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.simulation.faults.basic import Fault
 
 
 def repeated(

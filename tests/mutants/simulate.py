@@ -9,18 +9,14 @@ from __future__ import annotations
 import json
 import sys
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.mutants.mutant import Simulated
 from tests.mutants.table import MUTANTS
-from tests.simulation.plan import generate_plan
+from tests.simulation.plan import Plan, generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from tests.simulation.plan import Plan
 
 
 class SearchResult(NamedTuple):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -11,9 +11,6 @@ from tests.mutants import mutant
 from tests.mutants.checking import Verdict, check_mutant
 from tests.mutants.mutant import Mutant
 from tests.mutants.table import MUTANTS
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 HARMLESS = Mutant(
     "harmless",

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import gevent
 import pytest
 
 from anchor.node.events import MAX_EVENTS_PER_KIND, Events
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 NOON = 1_800_000_000.25
 

@@ -5,16 +5,13 @@ from __future__ import annotations
 import platform
 import shutil
 import subprocess
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.cli.process.namespaces import require_namespaces
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.programs import conda, debian
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 _GLIBC = (
     "ld-linux-x86-64.so.2", "libc.so.6", "libdl.so.2", "libm.so.6", "libnss_files.so.2",

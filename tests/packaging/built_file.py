@@ -9,7 +9,6 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -17,11 +16,8 @@ from tests.backup.locations.keys import new_identity
 from tests.packaging.smoke import SmokeError, check_cluster, logs, start
 from tests.support.ports import free_ports
 from tests.support.programs.debian import locked
+from tests.support.programs.seaweedfs import Prefix
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from tests.support.programs.seaweedfs import Prefix
-
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 # The interpreter that runs the tests, outside their virtual environment.

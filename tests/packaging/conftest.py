@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.packaging.built_file import pyz, pyz_cache, standalone, standalone_cache
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 __all__ = ["pyz", "pyz_cache", "standalone", "standalone_cache"]
 

@@ -9,17 +9,14 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from tests.cluster.processes import children_of
 from tests.kubernetes import container
+from tests.packaging.dockerfile import Image
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from tests.packaging.dockerfile import Image
 
 # A command prefix that runs the command in a network namespace with only loopback.
 OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")

@@ -7,14 +7,11 @@ reaches the machine that runs the tests. All hosts have the same directory at ``
 from __future__ import annotations
 
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.packaging.systemd_machine import Machine
 from tests.support.programs import openssh
 from tests.support.programs.prometheus import prometheus
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 USER = "operator1"
 HOME = f"/home/{USER}"

@@ -13,14 +13,12 @@ import subprocess
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from types import TracebackType
+from typing import Self
 
 from tests.cluster.processes import children_of
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from types import TracebackType
 
 SYSTEMD = Path("/lib/systemd/systemd")
 CGROUPS = (Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup"))

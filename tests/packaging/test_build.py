@@ -7,8 +7,8 @@ import subprocess
 import sys
 import tarfile
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -18,9 +18,6 @@ from anchor.cli.commands.installation import example
 from anchor.cli.usage import manual
 from tests.packaging.built_file import MAX_SIZE_BYTES, PYTHON, ROOT, build
 from tests.packaging.dockerfile import copy_context
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @pytest.fixture(name="names")

@@ -7,7 +7,7 @@ import shlex
 import shutil
 import subprocess
 import threading
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -15,9 +15,6 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
 from tests.packaging.built_file import ROOT
 from tests.support.ports import consecutive_ports
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 EXAMPLES = ROOT / "examples"
 

@@ -9,9 +9,9 @@ import signal
 import subprocess
 import sys
 import zlib
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -22,9 +22,6 @@ from tests.packaging.interpreters import OTHERS, find_python
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 SECONDS = 120
 with_both_files = pytest.mark.parametrize("host", ["pyz", "standalone"], indirect=True)

@@ -13,11 +13,11 @@ import subprocess
 import sys
 import tarfile
 import tomllib
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from importlib.metadata import distributions, packages_distributions
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import grpc
 import pytest
@@ -31,9 +31,6 @@ from tests.packaging.built_file import PYTHON, ROOT, back_up_to_s3, copy_checkou
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.tui.pty_terminal import Terminal
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 AUTHOR = ("-c", "user.name=tests", "-c", "user.email=tests@localhost")
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]

@@ -7,16 +7,13 @@ import platform
 import sys
 import tomllib
 import zipfile
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 import build_zipapp
 from tests.packaging.built_file import ROOT, build
 from tests.packaging.interpreters import OTHERS, find_python
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.long

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import os
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.packaging.built_file import PYTHON, run, serve
 from tests.support.ports import consecutive_ports
 from tests.tui.pty_terminal import Terminal
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 STANDARD_MODULES = ("json", "logging", "statistics", "zipfile")
 

@@ -9,19 +9,16 @@ import shutil
 import sys
 import threading
 import zipfile
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from pathlib import Path
+from types import ModuleType, SimpleNamespace
+from typing import Any
 
 import pytest
 from markupsafe import _speedups
 
 from anchor.system import build_cache
 from tests.packaging.built_file import ROOT
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
-    from types import ModuleType
 
 NAME = "anchor.pyz_0123"
 

@@ -7,8 +7,10 @@ import re
 import shlex
 import subprocess
 import urllib.request
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 from urllib.parse import urlencode
 
 import pytest
@@ -25,10 +27,6 @@ from tests.security.pki import create_pki
 from tests.support.programs.debian import require_packages
 from tests.support.programs.prometheus import promtool
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 ALERTS = ROOT / "examples/alerts.yml"
 DASHBOARD = ROOT / "examples/grafana-dashboard.json"

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import socket
 import sys
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from queue import SimpleQueue
-from typing import TYPE_CHECKING
 
 import pytest
 
 import build_zipapp
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 HINT = "check the network, or set PIP_INDEX_URL to a reachable index"
 

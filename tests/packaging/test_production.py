@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import re
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -14,10 +16,6 @@ from tests.packaging.built_file import ROOT
 from tests.packaging.ssh_hosts import HOME, USER, Site
 from tests.packaging.systemd_machine import Machine, why_unavailable
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 SKIP_REASON = why_unavailable()
 pytestmark = [

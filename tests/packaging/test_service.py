@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import shutil
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -16,9 +16,6 @@ from tests.packaging.systemd_machine import Machine, why_unavailable
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.programs.seaweedfs import WRITER
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 SKIP_REASON = why_unavailable()
 if not shutil.which(PYTHON.name, path="/usr/local/bin:/usr/bin"):

@@ -6,8 +6,9 @@ import os
 import re
 import shlex
 import subprocess
+from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -15,10 +16,6 @@ from tests.cluster.harness.network import Network
 from tests.packaging.built_file import ROOT
 from tests.support.ports import free_ports
 from tests.support.programs.debian import require_packages
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 SCRIPT = ROOT / "examples" / "upgrade.sh"
 

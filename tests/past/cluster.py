@@ -19,7 +19,7 @@ import json
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.client import Client
 from tests.agent.discovery.programs import running
@@ -32,9 +32,6 @@ from tests.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
 from tests.released.running import require_sources, restart
 from tests.released.versions import RELEASED
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 LOCKS, LOCK_CLIENTS = 20_000, 40
 HOUR, DAY = 3600, 86_400

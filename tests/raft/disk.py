@@ -9,15 +9,10 @@ lazy one (like a separate write queue), and must be correct with both.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
-from anchor.raft import Compacted, EntryKind, HardState, Unavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from anchor.raft import Entry, SnapshotMetadata
+from anchor.raft import Compacted, Entry, EntryKind, HardState, SnapshotMetadata, Unavailable
 
 
 @dataclass(frozen=True, slots=True)

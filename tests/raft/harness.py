@@ -8,7 +8,8 @@ has the shortest.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import random
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from anchor.raft import (
     Configuration,
@@ -26,10 +27,6 @@ from tests.raft.disk import SimulatedDisk
 from tests.raft.invariants import Invariants
 from tests.raft.network import Network, everything
 from tests.raft.server import OPTIONS, AppliedState, FixedRandom, Server
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Iterable, Mapping, Sequence
 
 
 def configuration(

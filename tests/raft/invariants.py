@@ -9,31 +9,28 @@ received a response from then on, so the entry must never be lost.
 
 from __future__ import annotations
 
+from collections.abc import Hashable, Sequence
 from operator import is_
-from typing import TYPE_CHECKING
 
 from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
     Compacted,
     Configuration,
+    Entry,
     EntryKind,
     HardState,
     InstallSnapshot,
     InstallSnapshotResponse,
+    Message,
     ProgressState,
     Ready,
     RequestVote,
     RequestVoteResponse,
     Role,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Sequence
-
-    from anchor.raft import Entry, Message
-    from tests.raft.disk import SimulatedDisk
-    from tests.raft.server import Server
+from tests.raft.disk import SimulatedDisk
+from tests.raft.server import Server
 
 
 class Violation(AssertionError):  # noqa: N818 - a failed assertion, not an error

@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 import heapq
+import random
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-from anchor.raft import InstallSnapshot
+from anchor.raft import InstallSnapshot, Message
 from tests.raft.network import Network
-
-if TYPE_CHECKING:
-    import random
-
-    from anchor.raft import Message
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Sequence
+from typing import TypeVar
 
 from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
     Entry,
     EntryKind,
+    Message,
     RequestVote,
     RequestVoteResponse,
     TimeoutNow,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from anchor.raft import Message
-    from tests.raft.harness import Cluster
-    from tests.raft.server import Server
+from tests.raft.harness import Cluster
+from tests.raft.server import Server
 
 M = TypeVar("M", bound="Message")
 

@@ -7,13 +7,10 @@ flight.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeAlias
+from collections.abc import Callable, Iterable
+from typing import TypeAlias
 
 from anchor.raft import Message
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 MessageFilter: TypeAlias = Callable[[Message], bool]
 

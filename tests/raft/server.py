@@ -10,26 +10,28 @@ import math
 import random
 import zlib
 from collections import deque
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
     Configuration,
+    Entry,
     EntryKind,
+    Message,
     Options,
+    Proposed,
     Raft,
+    ReadState,
+    Ready,
     Role,
     SnapshotMetadata,
+    WitnessRequest,
 )
 from tests.raft.disk import SimulatedDisk, Write
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Sequence
-
-    from anchor.raft import Entry, Message, Proposed, ReadState, Ready, WitnessRequest
-    from tests.raft.network import Network
+from tests.raft.network import Network
 
 MAX_READYS = 1000  # more consecutive Readys indicate an endless loop
 # These leaders never waive their lease, as in the thesis.

@@ -19,14 +19,11 @@ import time
 import zlib
 from collections import Counter
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from anchor.raft import FreeSpace, InstallSnapshot, Message, Options, RejectedError
 from tests.raft.harness import Cluster, configuration
 from tests.raft.lossy_network import NO_FAULTS, LossyNetwork, NetworkFaults
-
-if TYPE_CHECKING:
-    from tests.raft.server import Server
+from tests.raft.server import Server
 
 IDS = ("n1", "n2", "n3", "n4", "n5")
 OPTIONS = Options(

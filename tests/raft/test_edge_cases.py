@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import given
@@ -21,6 +21,7 @@ from anchor.raft import (
     InvalidConfiguration,
     InvalidMessage,
     Member,
+    Message,
     Options,
     RequestVoteResponse,
     Role,
@@ -30,12 +31,7 @@ from tests.raft.disk import SimulatedDisk
 from tests.raft.harness import Cluster, configuration, log_of
 from tests.raft.messages import request_vote, sent, timeout_now
 from tests.raft.network import between
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.raft import Message
-    from tests.raft.server import Server
+from tests.raft.server import Server
 
 
 def stable_cluster() -> Cluster:

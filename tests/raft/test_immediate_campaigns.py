@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from itertools import permutations
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.raft import Options, RequestVote, RequestVoteResponse, Role
-from tests.raft.harness import followers_of_n1, report_unreachable
+from tests.raft.harness import Cluster, followers_of_n1, report_unreachable
 from tests.raft.messages import sent
 from tests.raft.network import between
-
-if TYPE_CHECKING:
-    from tests.raft.harness import Cluster
 
 OPTIONS = Options()
 PAUSE = 2 * OPTIONS.heartbeat_ticks

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -11,10 +10,8 @@ from anchor.raft import AppendEntries, RequestVote, Role
 from tests.raft.harness import Cluster
 from tests.raft.messages import append_entries, append_response_to, request_vote, sent, vote
 from tests.raft.network import between
+from tests.raft.server import Server
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.raft.server import Server
 
 
 def test_servers_start_as_followers() -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from anchor.raft import Role
@@ -15,9 +13,7 @@ from tests.raft.messages import (
     vote,
     vote_response_to,
 )
-
-if TYPE_CHECKING:
-    from tests.raft.server import Server
+from tests.raft.server import Server
 
 
 def voter(terms: tuple[int, ...] = (1, 1, 2), *, term: int = 0) -> Server:

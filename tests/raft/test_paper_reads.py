@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from anchor.raft import AppendEntries, AppendEntriesResponse, Role
 from tests.raft.harness import Cluster
 from tests.raft.network import between
-
-if TYPE_CHECKING:
-    from tests.raft.server import Server
+from tests.raft.server import Server
 
 
 def stable_cluster(size: int = 3) -> Cluster:

@@ -30,31 +30,28 @@ the next blank line, comment or command, are the events that it must cause, in o
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
+    Configuration,
+    Entry,
     EntryKind,
     InstallSnapshot,
     InstallSnapshotResponse,
+    Message,
     RaftError,
+    Ready,
     RequestVote,
     RequestVoteResponse,
     TimeoutNow,
 )
 from tests.raft.harness import Cluster, configuration
 from tests.raft.invariants import Checker
-from tests.raft.network import between
-from tests.raft.server import OPTIONS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from anchor.raft import Configuration, Entry, Message, Ready
-    from tests.raft.network import MessageFilter
-    from tests.raft.server import Server
+from tests.raft.network import MessageFilter, between
+from tests.raft.server import OPTIONS, Server
 
 
 def entry_text(entry: Entry) -> str:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from pathlib import Path
+from typing import cast
 
 import pytest
 
 from tests.released.running import require_sources
 from tests.released.versions import RELEASED, Released
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.fixture(params=RELEASED, ids=str)

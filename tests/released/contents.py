@@ -9,17 +9,13 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
+from anchor.raft import SnapshotMetadata
 from anchor.storage import DataDirectory, RocksState
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.raft import SnapshotMetadata
 
 ALL_BYTES = 1 << 40
 

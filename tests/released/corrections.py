@@ -6,12 +6,10 @@ program could notice breaks compatibility. Additions, such as a new field or fla
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from tests.released.transcripts import Difference
+from tests.released.transcripts import Difference
 
 
 class Correction(NamedTuple):

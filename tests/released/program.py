@@ -14,9 +14,10 @@ import json
 import sys
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import fields, is_dataclass
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from anchor.client import (
     Client,
@@ -30,9 +31,6 @@ from anchor.client import (
     Refused,
     Unreachable,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 TIMEOUT = 60.0  # timeout in seconds, long enough for a busy machine
 NEWEST_USED_PROTOCOL = 4  # the program is the same for all later ones

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -17,9 +17,6 @@ from tests.cluster.processes import NodeProcess, bootstrap_single_node, command
 from tests.released.versions import RELEASED, ROOT, NoHistoryError, Released, sources_of
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
 """Marks a test of something that only the oldest release lacks."""

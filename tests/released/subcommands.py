@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
+from tests.cluster.processes import NodeProcess
 from tests.released.running import run_subcommand
 from tests.released.transcripts import Step
 from tests.released.versions import ROOT
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
 
 TABLES = {"status", "members", "leader"}
 SENTENCES = {"--version", "snapshot", "recover"}

@@ -4,18 +4,13 @@ from __future__ import annotations
 
 import json
 import shutil
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.released.dataset import read_dataset, store_sample_data
+from tests.released.dataset import Dataset, Write, read_dataset, store_sample_data
 from tests.released.running import run_script, run_snapshot
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.released.dataset import Dataset, Write
 
 
 def test_data_directories_and_a_backup_of_a_release_open_with_identical_contents(

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.conventions.protocols import HISTORY_PROTOCOL, NEWEST_PROTOCOL
+from tests.cluster.processes import NodeProcess
 from tests.etcd.compatibility.clients import normalized_call
 from tests.etcd.compatibility.random_requests import RequestGenerator
 from tests.etcd.servers import Stubs
@@ -17,14 +18,8 @@ from tests.released.routes import RouteRecorder
 from tests.released.running import single_node, start
 from tests.released.subcommands import run_subcommands
 from tests.released.transcripts import ANY, REVISIONS, Step, differences, normalized
-from tests.released.versions import RELEASED
+from tests.released.versions import RELEASED, Released
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
-    from tests.released.versions import Released
 
 pytestmark = pytest.mark.parametrize(
     "released", [each for each in RELEASED if each.protocol >= HISTORY_PROTOCOL], ids=str

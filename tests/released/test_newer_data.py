@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.released.running import run_snapshot, run_subcommand, single_node, start
-from tests.released.versions import RELEASED
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.released.versions import Released
+from tests.released.versions import RELEASED, Released
 
 
 def files_of(directory: Path) -> dict[Path, bytes]:

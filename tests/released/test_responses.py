@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from itertools import chain
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -28,14 +30,9 @@ from tests.released.routes import (
 from tests.released.running import run_script
 from tests.released.subcommands import every_subcommand, run_subcommands, without_a_leader
 from tests.released.transcripts import Step, differences, normalized
+from tests.released.versions import Released
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from tests.released.versions import Released
 
 # A long election timeout prevents unplanned elections on a busy machine. The nodes are mostly idle,
 # so the heartbeat interval determines their CPU time.

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -15,15 +16,9 @@ from tests.cluster.backups.abandoning import check_old_waiter_queues_again, save
 from tests.cluster.backups.support import check_watch_fails, write
 from tests.cluster.processes import NodeProcess, bootstrap_single_node
 from tests.released.running import only_oldest, run_snapshot, start
-from tests.released.versions import RELEASED
+from tests.released.versions import RELEASED, Released
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.released.versions import Released
 
 
 @pytest.fixture

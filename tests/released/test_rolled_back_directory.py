@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.members.support import fails_to_start, post, rolled_back, write
-from tests.cluster.processes import NodeProcess, running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.released.running import only_oldest, restart
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster
 
 pytestmark = only_oldest
 

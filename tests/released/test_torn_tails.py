@@ -8,16 +8,13 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.storage import CorruptionError
 from tests.storage.builders import NODE_ID, opened
 from tests.storage.torn_tails import PAGE_BYTES, newest_log, zero
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # Entries 1 to 4 are synced, and 5 and 6 are not. Each takes a little more than five pages.
 WRITER = """

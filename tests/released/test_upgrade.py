@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from functools import partial
-from typing import TYPE_CHECKING, Self
+from pathlib import Path
+from typing import Self
 
 from anchor.client import Client
 from anchor.conventions.protocols import HISTORY_PROTOCOL, NEWEST_PROTOCOL
@@ -15,14 +16,9 @@ from tests.cluster.membership import missing_anywhere
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.released.members import FLAGS, compact_log, protocols, replace
 from tests.released.running import only_oldest, restart
-from tests.released.versions import RELEASED
+from tests.released.versions import RELEASED, Released
 from tests.security.pki import create_pki
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.released.versions import Released
 
 COUNTER_CLIENTS, WRITER_CLIENTS = 3, 2  # clients
 PAUSE_SECONDS = 0.2  # faster clients take the CPU from the nodes that restart

@@ -14,10 +14,8 @@ After that, a later version may only add fields (:func:`differences`).
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, TypeAlias
 
 Json: TypeAlias = Any  # what json.loads gives
 

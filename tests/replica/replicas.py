@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping, Sequence
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import (
@@ -25,9 +25,11 @@ from anchor.raft import (
     EntryKind,
     HardState,
     Member,
+    Message,
     NoSpace,
     Options,
     Raft,
+    Ready,
     RejectedError,
     SnapshotMetadata,
 )
@@ -36,12 +38,6 @@ from anchor.replica.errors import DiskFull, NodeError, PermissionsChanged
 from anchor.replica.replica import Replica
 from anchor.replica.writes import PendingBatch
 from tests.storage.log.memory_log import MemoryLog
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from anchor.raft import Message, Ready
-    from anchor.replica.writes import PendingBatch
 
 IDS = ("n1", "n2", "n3")
 TICK_MS = 20

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import pytest
 
 from anchor.fsm import Lifetime, Result, Status, Write, encode_command
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.raft import FreeSpace
 from tests.replica.replicas import TICK_MS, Client, World, converged, elected
-
-if TYPE_CHECKING:
-    import pytest
 
 TTL_MS = 2000
 

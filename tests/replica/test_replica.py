@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.fsm import Result, encode_batch, encode_delete, encode_put
-from anchor.raft import FreeSpace, Role
+from anchor.raft import Entry, FreeSpace, Role
 from anchor.replica.errors import DiskFull
+from anchor.replica.replica import Replica
 from tests.replica.replicas import IDS, Client, World, delete, put
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from anchor.raft import Entry
-    from anchor.replica.replica import Replica
 
 
 def version(client: Client) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -14,9 +14,6 @@ from anchor.security import pki_directory
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES, USER_FILES
 from anchor.settings import CredentialFiles
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def create_pki(directory: Path, *node_ids: str, users: tuple[str, ...] = ()) -> Path:

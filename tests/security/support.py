@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import ssl
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.security.credentials import BadCredentials, load
-
-if TYPE_CHECKING:
-    from anchor.settings import CredentialFiles
+from anchor.settings import CredentialFiles
 
 
 def hello_of(curve: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> bytes:

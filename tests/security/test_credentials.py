@@ -7,7 +7,7 @@ import os
 import shutil
 import ssl
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from cryptography import x509
@@ -24,9 +24,6 @@ from anchor.settings import CredentialFiles
 from tests.security.ordinary import Issued
 from tests.security.pki import create_pki, files_in, intermediate_ca
 from tests.security.support import load_error
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.fixture

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from cryptography import x509
@@ -17,10 +18,6 @@ from anchor.security.certificates import CertificateAuthority
 from anchor.security.credentials import BadCredentials, Credentials
 from anchor.security.names import CA_FILE, CA_KEY_FILE
 from tests.security.pki import create_pki, files_in
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
 
 LEAF_DAYS = 825
 

@@ -6,25 +6,20 @@ import ssl
 import threading
 import time
 from contextlib import suppress
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import gevent
+import pytest
 from gevent import socket as green
 
 from anchor.security import tls_handshake
-from anchor.security.credentials import load
+from anchor.security.credentials import TlsContexts, load
 from anchor.security.names import uris_in, user_in
 from anchor.security.tls import RECORD_BYTES
 from anchor.security.tls_handshake import TlsHandshake, run_handshake
 from tests.security.pki import create_pki, files_in
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    import pytest
-
-    from anchor.security.credentials import TlsContexts
 
 YEARS_SECONDS = 10 * 365 * 86_400
 

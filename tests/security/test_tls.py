@@ -6,22 +6,17 @@ import random
 import socket
 import ssl
 import struct
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import gevent
 import pytest
 from gevent import socket as green
 
-from anchor.security.credentials import load
+from anchor.security.credentials import TlsContexts, load
 from anchor.security.tls import RECORD_BYTES, TlsStream
 from anchor.security.tls_handshake import run_handshake
 from tests.security.pki import create_pki, files_in
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from anchor.security.credentials import TlsContexts
 
 Pair = tuple[TlsStream, ssl.SSLSocket]
 

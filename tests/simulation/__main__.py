@@ -10,15 +10,12 @@ import os
 import signal
 import sys
 from collections import Counter
+from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 from zlib import crc32
 
 from tests.simulation.report.shrinking import Reduction
 from tests.simulation.runner import run_in_parallel, run_seeds
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 MAX_FAILURES = 5  # the run stops after this many failures
 

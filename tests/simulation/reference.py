@@ -7,10 +7,20 @@ node must match it in current reads, historical reads and watch events.
 
 from __future__ import annotations
 
+import random
 from bisect import bisect_left
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
-from anchor.fsm import Compact, Result, Status, Transaction, Write
+from anchor.fsm import (
+    AppliedEntry,
+    BatchOutcome,
+    Compact,
+    Result,
+    StateMachine,
+    Status,
+    Transaction,
+    Write,
+)
 from anchor.fsm.commands import write_from_fields
 from anchor.fsm.encoding.batches import decode_batch
 from tests.fsm.model import Model
@@ -18,12 +28,6 @@ from tests.linearizability.revisions import State
 from tests.raft.invariants import require
 from tests.simulation.stamps import StampModel
 from tests.simulation.workloads.ttl import ExpiryModel, without_queue_position
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Sequence
-
-    from anchor.fsm import AppliedEntry, BatchOutcome, StateMachine
 
 HISTORICAL_READ_PROBABILITY = (
     0.1  # probability of checking a historical read after a node applies entries

@@ -9,17 +9,15 @@ from __future__ import annotations
 import gc
 import time
 from collections import Counter
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.simulation.plan import generate_plan
 from tests.simulation.report.explain import explain, replay_command, report_run
 from tests.simulation.report.shrinking import NO_REDUCTION, Reduction, failure_of
 from tests.simulation.simulation import Simulation
 from tests.simulation.witness_plan import generate_witness_plan
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 SEEDS_PER_BATCH = 20  # seeds per worker task
 GC_THRESHOLD = 50_000  # allocations; with the default, the collector takes 6% of the time

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from anchor.node.consistency import Consistency
 from anchor.raft import FreeSpace
+from tests import linearizability
 from tests.fsm.purging import purging_all_sessions
 from tests.fsm.separation import separating
 from tests.linearizability import Kind, Operation, Outcome
@@ -18,8 +20,9 @@ from tests.linearizability.revisions import check_revisions
 from tests.raft.invariants import Violation, require
 from tests.simulation.checkers import LeaseSafety
 from tests.simulation.faults.admin import upgrade
-from tests.simulation.faults.basic import ANY, TRIGGERING
+from tests.simulation.faults.basic import ANY, TRIGGERING, Fault
 from tests.simulation.faults.triggers import Trigger
+from tests.simulation.plan import Plan
 from tests.simulation.witness_recovery import check_failover, check_independence, restore_redundancy
 from tests.simulation.workloads.etcd_client import EtcdClient
 from tests.simulation.workloads.kv_client import REQUEST_TIMEOUT_MS, Client
@@ -30,17 +33,8 @@ from tests.simulation.workloads.ttl import TtlHolder
 from tests.simulation.workloads.watches import Watcher
 from tests.simulation.world.cluster import Cluster, make_rng
 from tests.simulation.world.network import LOCAL_LATENCY_MS, RELIABLE
-from tests.simulation.world.node import raft_options
+from tests.simulation.world.node import Node, raft_options
 from tests.simulation.world.scheduler import Overridable
-
-if TYPE_CHECKING:
-    from collections import Counter
-    from collections.abc import Iterator
-
-    from tests import linearizability
-    from tests.simulation.faults.basic import Fault
-    from tests.simulation.plan import Plan
-    from tests.simulation.world.node import Node
 
 CONVERGENCE_MS = 20_000.0  # ten maximum election timeouts
 POLL_MS = 50.0

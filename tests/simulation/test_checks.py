@@ -5,26 +5,20 @@ The Raft core's checkers have their own tests in ``tests/raft``.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm import CloseSession, KeyValue, Result, StateMachine, encode_command
+from anchor.fsm import Change, CloseSession, KeyValue, Result, StateMachine, encode_command
 from anchor.node.watch.fan_out import WatchHub
+from anchor.replica.writes import Pending
 from tests.simulation.faults.admin import IgnoredOutcome
-from tests.simulation.scenarios.scenario import scripted
+from tests.simulation.scenarios.scenario import Scenario, scripted
 from tests.simulation.simulation import SimulationFailed
 from tests.simulation.workloads.requests import Deduplication
 from tests.simulation.world.network import Network
 from tests.simulation.world.node import Node
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.fsm import Change
-    from anchor.replica.writes import Pending
-    from tests.simulation.scenarios.scenario import Scenario
 
 
 @contextmanager

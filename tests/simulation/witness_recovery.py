@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import random
+from collections.abc import Callable
 
 from anchor.fsm import Compact, Result, encode_command
 from anchor.raft import WitnessState
 from tests.raft.invariants import require
 from tests.simulation.faults.witness import propose_witness_step
-from tests.simulation.world.node import TICK_MS
+from tests.simulation.world.cluster import Cluster
+from tests.simulation.world.node import TICK_MS, Node
 from tests.simulation.world.witness import FIRST_LOCATION
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
-
-    from tests.simulation.world.cluster import Cluster
-    from tests.simulation.world.node import Node
 
 # These are in election timeouts, and allow for slow clocks. The scenarios check the exact limits.
 RESTORATION_TIMEOUTS = 20

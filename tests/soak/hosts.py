@@ -9,8 +9,10 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from typing import TYPE_CHECKING, Self
+from pathlib import Path
+from typing import Self
 
 from tests.cluster.harness.clocks import HostClock
 from tests.cluster.harness.loop_disk import Disk, unavailable_reason
@@ -20,10 +22,6 @@ from tests.cluster.shims import compile_shim
 from tests.soak.workloads.lock_holders import HOLDERS, Holders
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 # For steps that usually take a second. Even on a busy machine, only a hang takes this long.
 HANG_TIMEOUT_SECONDS = 120.0

@@ -6,24 +6,21 @@ While it lasts, and while the round waits for locks and keys to expire, a low ra
 
 from __future__ import annotations
 
+import random
 import time
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+import pytest
 
 from tests.soak.checks import watcher_group
+from tests.soak.faults.catalog import Fault
+from tests.soak.faults.victims import FaultContext
+from tests.soak.hosts import Hosts
 from tests.soak.workloads.clients import PAUSE_SECONDS, Client
 from tests.soak.workloads.services import Service
 from tests.soak.workloads.watchers import RESTLESS
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Collection, Iterator
-
-    import pytest
-
-    from tests.soak.faults.catalog import Fault
-    from tests.soak.faults.victims import FaultContext
-    from tests.soak.hosts import Hosts
 
 SLOW_PAUSE_SECONDS = 0.2
 BURST_SECONDS = 0.3  # longer than a slow pause, so that every client takes part

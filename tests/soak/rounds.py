@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 import re
 import time
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import TYPE_CHECKING
 
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import Violation, check
@@ -18,9 +18,9 @@ from tests.soak.etcd.connections import EtcdApi
 from tests.soak.etcd.etags import etags_of, with_etags
 from tests.soak.etcd.leases import LeaseService
 from tests.soak.etcd.watchers import GrpcWatcher, JsonWatcher
-from tests.soak.faults.catalog import FULL_DISK
+from tests.soak.faults.catalog import FULL_DISK, Fault
 from tests.soak.faults.lanes import Lane
-from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 from tests.soak.workloads.asyncio_client import AsyncioConnection, AsyncioWatcher
 from tests.soak.workloads.clients import Client, Style
 from tests.soak.workloads.connection import Certainty, HttpConnection, Reply
@@ -29,12 +29,6 @@ from tests.soak.workloads.requests import Request
 from tests.soak.workloads.services import SERVICES, Service, check_early_expiry, check_late_expiry
 from tests.soak.workloads.transactions import Transaction
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from tests.soak.faults.catalog import Fault
-    from tests.soak.hosts import Host, Hosts
 
 CLIENTS_PER_STYLE = 2  # plus one reader that is pinned to each node
 OTHERS = "others/"  # prefix of the expiring keys: locks and service registrations

@@ -7,18 +7,14 @@ import time
 from collections import Counter
 from contextlib import nullcontext
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.soak.checks.restores import RestoreCheck, archive_flags
 from tests.soak.evidence import keep_evidence
 from tests.soak.faults.catalog import possible_lanes
+from tests.soak.faults.schedule import FaultSchedule
 from tests.soak.hosts import FLAGS, Hosts
 from tests.soak.rounds import Round
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.soak.faults.schedule import FaultSchedule
 
 # Durations of the host, network and lock holder lanes. The last one continues after the others have
 # healed, because locks change hands only while there is a leader.

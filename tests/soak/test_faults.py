@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -22,14 +23,9 @@ from tests.soak.pacing import Pace
 from tests.soak.rounds import CONSISTENCIES, Round
 from tests.soak.support import assert_passed
 from tests.soak.workloads import lock_holders as holders
+from tests.soak.workloads.lock_holders import Holder
 from tests.support.plugins.seeds import SEED
 from tests.support.waiting import POLL_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
-
-    from tests.soak.workloads.lock_holders import Holder
 
 pytestmark = pytest.mark.long
 

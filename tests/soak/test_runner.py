@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from tests.soak.faults.catalog import BY_NAME
+from tests.soak.faults.lanes import Lane
 from tests.soak.rounds import Round
 from tests.soak.runner import Totals, summary_of
-
-if TYPE_CHECKING:
-    from tests.soak.faults.lanes import Lane
 
 
 class Finished(Round):

@@ -11,9 +11,16 @@ import shutil
 import subprocess
 import sys
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
 
-from tests.cluster.processes import RESPONSE_SECONDS, ROOT, Cluster, bootstrap_single_node, command
+from tests.cluster.processes import (
+    RESPONSE_SECONDS,
+    ROOT,
+    Cluster,
+    NodeProcess,
+    bootstrap_single_node,
+    command,
+)
 from tests.states import writes
 from tests.states.arguments import BUSY_KEYS, NARROW_PREFIXES, NARROW_USER, Arguments
 from tests.states.client import RPCS, Client
@@ -21,11 +28,6 @@ from tests.states.probe import Counters
 from tests.states.reads import all_reads, catch_up
 from tests.states.thresholds import MAX_RECORDS_PER_STEP
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
 
 OMITTED = {
     # These need other members, a witness or an archive.

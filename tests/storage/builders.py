@@ -5,19 +5,16 @@ from __future__ import annotations
 import random
 import shutil
 from collections import deque
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.fsm import StateMachine, encode_batch, encode_put
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, SnapshotMetadata
 from anchor.storage import DataDirectory
 from anchor.storage.hard_links import TableLinker
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 NODE_ID = "node1"
 

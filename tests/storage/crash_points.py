@@ -14,9 +14,9 @@ import os
 import shutil
 import signal
 import sys
+from collections.abc import Callable
 from mmap import mmap
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory
@@ -24,9 +24,6 @@ from anchor.storage.snapshots import SnapshotStaging, SnapshotStore
 from tests.storage import large_values
 from tests.storage.builders import NODE_ID, configuration, opened, table_linker
 from tests.storage.snapshots.support import copy_snapshot, grow, join
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 EVERYTHING = 1 << 30
 LAST_INDEX = 60  # of every scenario

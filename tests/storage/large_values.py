@@ -4,21 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 from random import Random
-from typing import TYPE_CHECKING
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import Compact, StateMachine, Write
 from anchor.fsm.bodies import BODY_PREFIX, MIN_SEPARATED_BYTES
-from anchor.storage import rocks
+from anchor.raft import Entry
+from anchor.storage import DataDirectory, rocks
 from anchor.storage.state import blobs
 from anchor.storage.state.blobs import GarbagePolicy
 from tests.fsm.entries import entry_of
 from tests.fsm.separation import misplaced_bodies
 from tests.storage.builders import configuration
-
-if TYPE_CHECKING:
-    from anchor.raft import Entry
-    from anchor.storage import DataDirectory
 
 KEYS, KEPT_REVISIONS = 7, 3
 

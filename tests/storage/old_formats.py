@@ -10,7 +10,6 @@ import tarfile
 import tempfile
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -24,11 +23,9 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.raft import Entry, EntryKind, HardState
+from anchor.storage import DataDirectory
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage.builders import NODE_ID, configuration, copy_at_rest, opened
-
-if TYPE_CHECKING:
-    from anchor.storage import DataDirectory
 
 CLUSTER_ID = "old"
 COMMANDS = 40  # entries 2 to 41, in terms 2 and 3

@@ -7,13 +7,10 @@ from __future__ import annotations
 
 import os
 import struct
+from collections.abc import Iterator
 from contextlib import suppress
 from io import BytesIO
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _FOOTER_BYTES, _TRAILER_BYTES = 53, 5
 _MAGIC = (0x88E241B785F4CFF7).to_bytes(8, "little")

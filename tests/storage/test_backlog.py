@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 from contextlib import closing
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,9 +14,6 @@ from anchor.node.diskspace.monitor import DirectoryLoad
 from tests.cluster.shims import compile_shim
 from tests.storage import hung_syncs
 from tests.storage.builders import opened
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 LARGE = bytes(1 << 20)
 

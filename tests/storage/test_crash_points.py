@@ -5,15 +5,12 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.cluster.shims import compile_shim
 from tests.storage.crash_points import SCENARIOS
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # Of about 2,000 crash points. ``EVERY = 1`` tries all of them, which takes minutes.
 EVERY = 29

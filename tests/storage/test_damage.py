@@ -4,20 +4,17 @@ from __future__ import annotations
 
 import random
 import shutil
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
 from anchor.fsm import StateMachine
+from anchor.raft import Entry, HardState
 from anchor.storage import CorruptionError, DataDirectory, StorageError
 from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, fill, opened
 from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from anchor.raft import Entry, HardState
 
 LAST = 400
 

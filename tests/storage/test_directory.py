@@ -8,7 +8,8 @@ import os
 import shutil
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from rocksdict import Options, Rdict, WriteBatch
@@ -30,10 +31,6 @@ from tests.storage.builders import (
     opened,
     snapshot,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -23,9 +23,6 @@ from anchor.storage.state.database import RocksState
 from tests.cluster.harness.small_disk import small_disk
 from tests.storage.builders import opened
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 MIB = 1 << 20
 GIB = 1 << 30

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -19,9 +19,6 @@ from tests.backup.samples import INITIAL, backup_of, drained, reader
 from tests.storage.builders import NODE_ID, as_after_a_crash, opened
 from tests.storage.old_formats import bootstrap, each_protocol, enabling, stored_format
 from tests.storage.snapshots.support import copy_snapshot
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_each_protocol_from_5_on_has_a_format_of_its_own() -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from pathlib import Path
 
 import pytest
 
@@ -13,10 +14,6 @@ from anchor.storage import DiskFullError
 from anchor.storage.hard_links import TableLinker
 from tests.storage.builders import opened, table_linker
 from tests.storage.snapshots.support import copy_snapshot, grow, join
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
 
 
 @pytest.fixture

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.storage import DataDirectory
 from tests.storage.builders import NODE_ID, configuration, copy_at_rest
 from tests.storage.torn_tails import append, newest_log
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_a_gap_after_an_obsolete_log_is_not_damage(tmp_path: Path) -> None:

@@ -6,9 +6,9 @@ import os
 import shutil
 import stat
 import tempfile
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -17,9 +17,6 @@ from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.ownership import permission_denied_message
 from tests.storage.as_user import as_root, run_as
 from tests.storage.builders import opened
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 USER, ANOTHER, GROUP = 1234, 1235, 2345
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -11,9 +11,6 @@ from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory
 from tests.fsm.entries import command, put
 from tests.storage.builders import NODE_ID, configuration, entries, opened
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.fixture

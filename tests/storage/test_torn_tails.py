@@ -9,13 +9,15 @@ import shutil
 import signal
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
 from anchor.backup.recovery import examine, recover
 from anchor.backup.restore import check_empty
 from anchor.fsm import StateMachine
+from anchor.raft import Entry
 from anchor.storage import CorruptionError, DataDirectory
 from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.log.raft_database import RaftDatabase, WriteCounts
@@ -28,12 +30,6 @@ from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, ope
 from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, put, zero
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from anchor.raft import Entry
 
 SYNCED_SIZES = (100, 9000, 100, 35_000, 3000, 9000)
 UNSYNCED_SIZES = (5000, 100, 70_000, 100, 100, 9000)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import tarfile
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -19,9 +19,6 @@ from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.storage import old_formats
 from tests.storage.builders import NODE_ID, configuration, opened
 from tests.support.unpacking import unpack
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # The protocol of each archived directory, and the digest of its state after the whole log.
 STORED = {

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import socket
 import struct
-from typing import TYPE_CHECKING, NamedTuple, Self
-
-if TYPE_CHECKING:
-    from pathlib import Path
+from pathlib import Path
+from typing import NamedTuple, Self
 
 RECEIVE_SECONDS = 60.0
 _CREDENTIALS = struct.Struct("3i")  # struct ucred: process, user, group

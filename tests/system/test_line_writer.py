@@ -11,15 +11,12 @@ import subprocess
 import sys
 import threading
 import tty
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import pytest
 
 from anchor.system import line_writer
 from anchor.system.line_writer import BUFFER_BYTES, LineWriter
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @pytest.fixture(params=["pipe", "non-blocking pipe", "socket", "terminal"])

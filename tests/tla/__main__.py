@@ -10,17 +10,12 @@ import argparse
 import sys
 import tempfile
 from collections import Counter
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.tla import clusters, simulations
 from tests.tla.checker import explain, invalid_traces
-from tests.tla.traces import witness_events
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from tests.tla.traces import Trace
+from tests.tla.traces import Trace, witness_events
 
 MAX_STEPS_PER_RUN = 40_000  # TLC needs a few kilobytes per step
 

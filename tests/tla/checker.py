@@ -8,16 +8,13 @@ from __future__ import annotations
 import re
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from build_zipapp import BuildError
 from tests.support.programs import pypi
 from tests.tla.traces import Step, Translator
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 MODULES = Path(__file__).parent
 CONTEXT_STEPS = 12  # steps shown before the invalid one

@@ -5,22 +5,17 @@ from __future__ import annotations
 import itertools
 import json
 import os
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from http.client import HTTPException
 from pathlib import Path
-from typing import TYPE_CHECKING
 from unittest import mock
 
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.waiting import eventually
 from tests.tla.traces import Step, Trace, completed
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from tests.cluster.processes import Cluster, NodeProcess
 
 RECORDED_NODE = Path(__file__).with_name("recorded_node.py")
 CLIENTS = 3

@@ -7,11 +7,14 @@ flow control and learner status. ``witness_recording.py`` adds the steps of a wi
 
 from __future__ import annotations
 
+import random
 from collections import deque
+from collections.abc import Iterable, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import Protocol, cast
 from zlib import crc32
 
+from anchor.fsm import StateMachine
 from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
@@ -30,14 +33,7 @@ from anchor.raft import (
     RequestVoteResponse,
     Role,
 )
-from anchor.replica.replica import Replica
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Iterable, Sequence
-
-    from anchor.fsm import StateMachine
-    from anchor.replica.replica import Log, ReplicaHost
+from anchor.replica.replica import Log, Replica, ReplicaHost
 
 ROLES = {Role.PRE_CANDIDATE: Role.FOLLOWER}  # a pre-vote changes no state
 

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
 from unittest import mock
 
 from tests.simulation.faults.rollback import DiskRollback
-from tests.simulation.plan import generate_plan
+from tests.simulation.plan import Plan, generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
 from tests.simulation.witness_plan import generate_witness_plan
 from tests.simulation.world import node as nodes
 from tests.tla.recording import RecordedReplica
 from tests.tla.traces import Trace, completed
 from tests.tla.witness_recording import RecordedWitnessCore
-
-if TYPE_CHECKING:
-    from tests.simulation.plan import Plan
 
 
 def record(plan: Plan) -> Trace:

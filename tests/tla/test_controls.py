@@ -5,17 +5,14 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from pathlib import Path
 
 from tests.mutants.sources import copy_sources
 from tests.mutants.table import MUTANTS
 from tests.tla.checker import invalid_traces
 from tests.tla.trace_builder import SERVERS, TraceBuilder
 from tests.tla.traces import Step
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 
 def two_votes_in_a_term() -> TraceBuilder:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -12,9 +12,6 @@ from tests.simulation.witness_plan import generate_witness_plan
 from tests.tla import clusters, simulations
 from tests.tla.checker import explain, invalid_traces
 from tests.tla.traces import witness_events
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 SEEDS = (9, 13, 16)  # lost disks, membership changes, snapshots, leadership transfers
 WITNESS_SEEDS = (2, 7, 8, 66, 70)  # four voters, a lost host, joint changes, a replaced witness

@@ -7,15 +7,10 @@ from the core's own decision.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Hashable, Sequence
 
-from anchor.raft import AppendEntries, Role
+from anchor.raft import AppendEntries, Configuration, Message, ReadState, Role, WitnessRecord
 from tests.tla.recording import RecordedCore, disk_name
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Sequence
-
-    from anchor.raft import Configuration, Message, ReadState, WitnessRecord
 
 
 def describe(record: WitnessRecord) -> dict[str, object]:

@@ -7,13 +7,10 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from concurrent import futures
-from typing import TYPE_CHECKING
 
 import grpc
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 ONE, MANY, FAIL = "/test.Echo/One", "/test.Echo/Many", "/test.Echo/Fail"
 

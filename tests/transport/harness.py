@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from queue import Queue
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from anchor.http2.grpc_framing import CallFailed
 from anchor.raft.configuration import Member
@@ -41,14 +41,9 @@ from anchor.transport import (
     Transport,
     TransportOptions,
 )
-from anchor.transport.outgoing.channel import Stream
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.transport.mtls import PeerTls
-    from anchor.transport.outbox import Outbox
-    from anchor.transport.outgoing.channel import Channel
+from anchor.transport.mtls import PeerTls
+from anchor.transport.outbox import Outbox
+from anchor.transport.outgoing.channel import Channel, Stream
 
 CLUSTER = "cluster-of-tests"
 TIMEOUT_SECONDS = 60.0  # long enough that only a hang reaches it, even on a busy machine

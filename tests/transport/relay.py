@@ -10,8 +10,8 @@ from __future__ import annotations
 import socket
 import sys
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
 
 import gevent
 from gevent.pool import Group
@@ -19,9 +19,6 @@ from gevent.queue import Queue
 from gevent.server import StreamServer
 from gevent.socket import create_connection
 from gevent.socket import socket as Socket  # noqa: N812 - a class
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 PACKET_BYTES = 1448
 _MIN_SLEEP_SECONDS = 0.001

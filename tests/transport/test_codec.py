@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import pytest
 from hypothesis import given
@@ -20,9 +20,6 @@ from anchor.raft.messages import (
 )
 from anchor.transport import AdminRequest, TargetMember, codec, raft_pb2, requests
 from anchor.transport.codec import Malformed
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 INCARNATION = 2**64 - 1  # the sender's incarnation
 HEADER = codec.header("c", "a", INCARNATION, "b", 7)

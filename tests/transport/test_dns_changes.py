@@ -6,7 +6,8 @@ Each test controls a fake resolver that all members share.
 from __future__ import annotations
 
 import socket
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import gevent
 import pytest
@@ -18,9 +19,6 @@ from anchor.transport import LocalMember, ProbeResult, Transport
 from anchor.transport.rpc import dialing
 from tests.support.ports import free_ports
 from tests.transport.harness import CLUSTER, OPTIONS, FakeNode, append
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 IDS = ("a", "b", "c")
 

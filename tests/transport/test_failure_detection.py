@@ -8,9 +8,9 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -19,9 +19,6 @@ from anchor.transport import CallTimeout, JoinRequest, TransportOptions
 from tests.support.ports import free_ports
 from tests.support.stopwatch import Stopwatch
 from tests.transport.harness import OPTIONS, FakeNode, Network, append, running_network
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 SILENCE_SECONDS = OPTIONS.silence_timeout_ms / 1000
 

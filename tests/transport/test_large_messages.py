@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import tracemalloc
+from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,9 +13,6 @@ from anchor.raft.messages import AppendEntries
 from anchor.transport import codec, forward_pb2
 from anchor.transport.codec import Malformed, large_fields
 from anchor.transport.rpc.backlog import Backlog
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 HEADER = codec.header("c", "a", 1, "b", 7)
 PAYLOADS = (b"", bytes(range(256)) * 1000, b"small")

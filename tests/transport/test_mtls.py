@@ -6,8 +6,9 @@ import logging
 import shutil
 import socket
 import ssl
+from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -26,10 +27,6 @@ from tests.support.ports import free_ports
 from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
 from tests.transport.incoming.caller import Caller
 from tests.transport.snapshot_peers import MESSAGE, Receiver, manifest_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 A, B = incarnation_of("a"), incarnation_of("b")
 

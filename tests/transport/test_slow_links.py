@@ -6,9 +6,11 @@ The silence timeout is short here, so that one large message takes five of them.
 from __future__ import annotations
 
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+
+import pytest
 
 from anchor.raft.messages import (
     AppendEntries,
@@ -21,9 +23,11 @@ from anchor.transport.incoming.server import PeerServer
 from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
+from anchor.transport.rpc.server import Method
 from tests.support.waiting import eventually
 from tests.transport.harness import (
     CLUSTER,
+    FakeNode,
     ResponseIterator,
     append,
     incarnation_of,
@@ -31,14 +35,6 @@ from tests.transport.harness import (
 )
 from tests.transport.relay import Relay, relay_to
 from tests.transport.snapshot_peers import MESSAGE, Follower, Receiver, Source
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    import pytest
-
-    from anchor.transport.rpc.server import Method
-    from tests.transport.harness import FakeNode
 
 OPTIONS = TransportOptions(
     silence_timeout_ms=400,

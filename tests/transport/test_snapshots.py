@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -34,9 +34,6 @@ from tests.transport.snapshot_peers import (
     Source,
     manifest_of,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @contextmanager

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from anchor.client import (
     Change,
@@ -18,15 +19,11 @@ from anchor.client import (
 from anchor.client.editing import EditConflictError
 from anchor.client.entries import LogIndex
 from anchor.tui.model.client import KeyState, KeyVersion, version_of
+from anchor.tui.model.expiry import KeyExpiry
 from anchor.tui.model.locks import LockEntry, LockPage
 from anchor.tui.model.services import Overview
 from tests.tui.clusters import CLOCK
 from tests.tui.diagnostics import DOCUMENTS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.tui.model.expiry import KeyExpiry
 
 
 class FakeClient:

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from anchor.tui.dashboard import Dashboard
+from anchor.tui.model.view_model import ViewModel
 from anchor.tui.model.watcher import KeysChanged
 from tests.tui import clusters
 from tests.tui.fake_client import FakeClient, ImmediateTaskRunner
-
-if TYPE_CHECKING:
-    from anchor.tui.model.view_model import ViewModel
 
 HEALTHY = {"node1": 0, "node2": 0, "node3": 312}
 

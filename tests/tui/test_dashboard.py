@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import pytest
 
@@ -11,10 +11,6 @@ from anchor.tui.views.help import KEYS
 from tests.tui import clusters
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import FakeDashboard
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 
 TITLES = ("Cluster", "Node", "Events", "Keys", "Help", "Locks", "Diagnose", "Services")
 

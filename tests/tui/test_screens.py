@@ -7,8 +7,8 @@ the diff.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -21,9 +21,6 @@ from tests.tui import clusters
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import HEALTHY, FakeDashboard
 from tests.tui.views.support import NIGHTLY, lock_entry, locks_screen, services_screen
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 SCREENS = Path(__file__).parent / "screens"
 SIZES = [(100, 30), (80, 24), (40, 12)]

@@ -6,24 +6,20 @@ import os
 import random
 import signal
 import sys
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.tui.terminal import Terminal as OurTerminal
 from tests.cli.processes import run
 from tests.client.fakes import Act, FakeNode, Reply, json_reply, problem
+from tests.client.replies import ReceivedRequest
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
 from tests.tui.clusters import status
 from tests.tui.pty_terminal import Terminal
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from tests.client.replies import ReceivedRequest
 
 pytestmark = pytest.mark.system
 

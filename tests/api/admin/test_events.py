@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import socket
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import gevent
 import pytest
-from falcon.testing import TestClient
+from falcon.testing import Result, TestClient
 
 from anchor.api.admin import events as events_of_the_api
 from anchor.api.admin.events import EventStream
@@ -18,14 +18,10 @@ from anchor.api.app import create_app
 from anchor.api.net import subscribers
 from anchor.api.net.subscribers import Subscriber, Subscribers
 from anchor.node.events import Events
+from anchor.node.node import Node
 from anchor.security.permissions import ALL_PERMISSIONS
 from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from falcon.testing import Result
-
-    from anchor.node.node import Node
 
 
 @pytest.fixture

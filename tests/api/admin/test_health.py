@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 from falcon.testing import TestClient
 
@@ -11,10 +9,8 @@ from anchor.api.app import create_app
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import RequestTimeout
 from anchor.settings import VERSION
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from tests.api.stores import NodeStore
 
 
 @pytest.fixture

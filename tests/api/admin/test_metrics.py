@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import subprocess
-from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.api.admin.support import GET, scrape
+from tests.api.serving import Client, Server
 from tests.support.programs.prometheus import promtool
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from tests.api.serving import Client, Server
 
 pytestmark = pytest.mark.system
 

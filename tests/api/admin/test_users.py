@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import pytest
+from falcon.testing import Result
 
 from anchor.api.auth.access_reconciler import LOGIN_SECONDS, AccessReconciler
 from anchor.conventions.protocols import (
@@ -28,13 +29,7 @@ from anchor.security.users import (
     token_record_name,
 )
 from tests.api.auth.secured_app import SecuredApp
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from falcon.testing import Result
-
-    from tests.api.stores import NodeStore
+from tests.api.stores import NodeStore
 
 
 @pytest.fixture

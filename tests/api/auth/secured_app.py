@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
 
-from falcon.testing import TestClient
+from falcon.testing import Result, TestClient
 
 from anchor.api.app import create_app
 from anchor.api.limits import Limits
@@ -14,12 +13,8 @@ from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
 from anchor.security.users import AUTH_ENABLED, USER, User, hash_token, token_id
+from tests.api.stores import NodeStore
 from tests.api.users import add_user, set_access, user_records
-
-if TYPE_CHECKING:
-    from falcon.testing import Result
-
-    from tests.api.stores import NodeStore
 
 USERS = {
     "reader": Permissions((prefix_range(b"app/"),)),

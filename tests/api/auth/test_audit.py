@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import pytest
 from falcon.testing import TestClient
@@ -22,13 +24,8 @@ from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
 from anchor.security.identities import CertificateUser
 from tests.api.auth.secured_app import SecuredApp
+from tests.api.stores import NodeStore
 from tests.security.pki import create_pki, files_in
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from tests.api.stores import NodeStore
 
 TOKEN = "anchor_" + "s3cr3t-" * 6 + "x"
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterator
 from dataclasses import fields
-from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
@@ -13,6 +13,7 @@ from gevent.event import AsyncResult
 
 from anchor.api.app import create_app, etcd_service
 from anchor.api.limits import Limits
+from anchor.api.store import ApiStore
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
@@ -34,12 +35,7 @@ from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import NO_PERMISSIONS
 from tests.api.auth.secured_app import IN_BOTH_MODES, USERS, SecuredApp
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from anchor.api.store import ApiStore
-    from tests.api.stores import NodeStore
+from tests.api.stores import NodeStore
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
 KEY_RANGE = PREFIX, b"app0"

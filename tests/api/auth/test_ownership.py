@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
 from unittest.mock import Mock
 
 import pytest
+from falcon.testing import Result as Response
 
 from anchor.api.app import etcd_service
 from anchor.api.auth import ownership
@@ -20,13 +21,7 @@ from anchor.node.requests.request import Read, Request
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from tests.api.auth.secured_app import IN_BOTH_MODES, NDJSON_HEADERS, SecuredApp
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from falcon.testing import Result as Response
-
-    from tests.api.stores import NodeStore
+from tests.api.stores import NodeStore
 
 BOTH = prefix_range(b"app/"), prefix_range(b"own/")
 

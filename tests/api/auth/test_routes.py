@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, get_args
+from collections.abc import Iterator
+from typing import get_args
 
 import pytest
 
@@ -43,11 +44,7 @@ from tests.api.auth.secured_app import (
     denial_status,
 )
 from tests.api.auth.support import router_of, routes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.api.stores import NodeStore
+from tests.api.stores import NodeStore
 
 
 @pytest.fixture(**IN_BOTH_MODES)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from binascii import hexlify
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import pytest
 from gunicorn.config import Config
@@ -32,9 +32,6 @@ from anchor.settings import decode_message
 from tests.api.http.samples import FIELDS, IN_SESSION, LINES, SESSION
 from tests.support.plugins.seeds import SEED
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 LIMIT = 1000
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import tracemalloc
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import pytest
 from hypothesis import given
@@ -20,9 +20,6 @@ from anchor.etcd.gateway.decoding import parse_request
 from anchor.etcd.methods import METHODS
 from anchor.event_loop import json_limits
 from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 PARSERS: dict[str, Callable[[bytes], object]] = {
     "native": parse_json,

@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.api.http.origin_policy import OriginPolicy
+from anchor.node.node import Node
 from tests.api.http.samples import ADDRESS, LOCAL, PLAIN_HTTP, TYPED
 from tests.api.problems import problem
+from tests.api.serving import Client, Server
 from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from anchor.node.node import Node
-    from tests.api.serving import Client, Server
 
 EVIL, TOOLS = "https://evil.example", "https://tools.example"
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
-from falcon.testing import TestClient
+from falcon.testing import Result, TestClient
 
 from anchor.api.app import create_app
 from anchor.api.kv.bulk_import import ENTRY_BYTES, ENTRY_LINES
@@ -16,12 +16,8 @@ from anchor.api.limits import Limits
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader
 from tests.api.problems import problem
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from falcon.testing import Result
-
-    from tests.api.stores import NodeStore
 
 
 @pytest.fixture

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -11,11 +12,7 @@ from anchor.node.reads import listing
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
 from tests.api.auth.secured_app import SecuredApp
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.api.stores import NodeStore
+from tests.api.stores import NodeStore
 
 KEYS = ["a/1", "a/2", "a/secret/1", "b/Key", "b/x/1", "b/x/2", "c/1", "d/key", "d/keys"]
 

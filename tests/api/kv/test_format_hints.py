@@ -5,16 +5,13 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-from typing import TYPE_CHECKING
 
 import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from tests.api.stores import NodeStore
 
 pytestmark = pytest.mark.usefixtures("shared_node")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
+from typing import Any
 
 import pytest
 from falcon.testing import TestClient
@@ -13,12 +13,8 @@ from anchor.fsm.locks import MAX_VALUE_BYTES
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NoLeader
 from tests.api.kv.support import open_session, put
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from typing import Any
-
-    from tests.api.stores import NodeStore
 
 
 @pytest.fixture

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
-from falcon.testing import TestClient
+from falcon.testing import Result, TestClient
 
 from anchor.api.app import create_app
 from anchor.api.kv.preconditions import MAX_TAGS
@@ -16,12 +14,8 @@ from anchor.fsm.apply import idempotency
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
 from anchor.replica import errors
 from tests.api.problems import problem
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from falcon.testing import Result
-
-    from tests.api.stores import NodeStore
 
 WRITES = ["PUT", "POST", "DELETE"]
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
+from falcon.testing import Result as Response
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
@@ -17,13 +17,9 @@ from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping
 from tests.api.server.both_parsers import fast_request
+from tests.api.serving import Server
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from falcon.testing import Result as Response
-
-    from tests.api.serving import Server
-    from tests.api.stores import NodeStore
 
 
 @pytest.fixture

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
+from falcon.testing import Result as Response
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm import MAX_SCANNED_KEYS
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from falcon.testing import Result as Response
-
-    from tests.api.stores import NodeStore
 
 
 @pytest.fixture

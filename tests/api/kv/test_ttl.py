@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
+from falcon.testing import Result as Response
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
@@ -16,14 +17,9 @@ from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.kv.support import open_session, put
 from tests.api.server.both_parsers import fast_request
-from tests.api.stores import running_store
+from tests.api.serving import Server
+from tests.api.stores import NodeStore, running_store
 from tests.api.users import as_plain_node
-
-if TYPE_CHECKING:
-    from falcon.testing import Result as Response
-
-    from tests.api.serving import Server
-    from tests.api.stores import NodeStore
 
 JSON = {"Accept": "application/json"}
 UNKNOWN = "f" * 16

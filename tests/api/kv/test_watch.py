@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection, HTTPResponse
-from typing import TYPE_CHECKING, Any
+from io import BufferedReader
+from typing import Any
 from unittest.mock import Mock
 
 import gevent
@@ -26,16 +28,10 @@ from anchor.node.watch import unsynced
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
 from tests.api.server.both_parsers import fast_request
-from tests.api.serving import serving
+from tests.api.serving import Client, Server, serving
+from tests.api.stores import NodeStore
 from tests.api.users import as_plain_node
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from io import BufferedReader
-
-    from tests.api.serving import Client, Server
-    from tests.api.stores import NodeStore
 
 pytestmark = pytest.mark.system
 

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import ssl
-from typing import TYPE_CHECKING
+from pathlib import Path
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.api.serving import Client, Server
+from tests.api.serving import Client, Server
 
 
 def get(key: str = "k", *lines: str) -> bytes:

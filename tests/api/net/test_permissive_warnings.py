@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import pytest
 
 from anchor.api.net.permissive_warnings import REPEAT_SECONDS, PermissiveModeWarner
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from tests.api.auth.secured_app import SecuredApp
-
-if TYPE_CHECKING:
-    import pytest
-
-    from tests.api.stores import NodeStore
+from tests.api.stores import NodeStore
 
 
 def test_each_address_is_logged_once_per_interval(caplog: pytest.LogCaptureFixture) -> None:

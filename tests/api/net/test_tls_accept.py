@@ -9,7 +9,8 @@ import socket
 import ssl
 import subprocess
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -19,10 +20,6 @@ from tests.api.net.clients import client_context, connect
 from tests.api.serving import Server, serving, shut_down_writing
 from tests.security.pki import create_pki
 from tests.support.programs.debian import require_packages
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING
 from urllib.parse import quote_from_bytes
 
 import pytest
@@ -22,10 +21,8 @@ from tests.api.server.both_parsers import (
     with_absolute_target,
     with_te,
 )
+from tests.api.serving import Client, Response, Server
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.api.serving import Client, Response, Server
 
 pytestmark = pytest.mark.system
 

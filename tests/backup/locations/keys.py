@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pyrage
 
 from tests.support.programs.debian import require_packages
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def new_identity(path: Path) -> str:

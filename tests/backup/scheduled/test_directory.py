@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import os
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.scheduled.listing import BackupListing, list_backups, marker_name
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 CLUSTER_ID = "c0ffee00" * 4
 NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)

@@ -5,27 +5,23 @@ from __future__ import annotations
 import errno
 import stat
 import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import gevent
 import pytest
 
 from anchor.backup.scheduled import launcher, scheduler
 from anchor.backup.scheduled.host import BackupOptions
-from anchor.backup.scheduled.listing import list_backups
+from anchor.backup.scheduled.listing import BackupListing, list_backups
 from anchor.backup.scheduled.scheduler import BackupScheduler
 from anchor.system import child_process
 from tests.node.snapshots.harness import Member
 from tests.storage.builders import opened
 from tests.support.programs.seaweedfs import WRITER
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from anchor.backup.scheduled.listing import BackupListing
 
 pytestmark = pytest.mark.system
 

@@ -5,23 +5,17 @@ from __future__ import annotations
 import secrets
 import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.benchmarks.comparison.client import LoadError
-from tests.benchmarks.comparison.clusters import running
+from tests.benchmarks.comparison.clusters import Cluster, running
 from tests.benchmarks.comparison.results import Row, Samples
-from tests.benchmarks.comparison.runs import alternating, hooked
+from tests.benchmarks.comparison.runs import Plan, alternating, hooked
 from tests.etcd.control_plane.components import APISERVER, ControlPlane
 from tests.etcd.control_plane.kubeadm import create_certificates, program
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.benchmarks.comparison.clusters import Cluster
-    from tests.benchmarks.comparison.runs import Plan
 
 CLIENTS = (1, 16)
 DATA_BYTES = 2048

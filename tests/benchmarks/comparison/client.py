@@ -6,17 +6,13 @@ import json
 import os
 import subprocess
 import threading
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from tests.benchmarks.comparison.workloads import Workload
 from tests.support.programs.golang import build_program
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from tests.benchmarks.comparison.workloads import Workload
 
 HANG_SECONDS = 120
 LOCKSTEP_HANG_SECONDS = 1200  # on a busy machine, every turn of a member waits for a core

@@ -16,10 +16,11 @@ import signal
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from tests.benchmarks.comparison.delay import Delay
 from tests.benchmarks.comparison.results import ETCD, OURS
@@ -30,9 +31,6 @@ from tests.etcd.servers import EtcdCluster
 from tests.kubernetes.network import NAMESPACES, Network
 from tests.support.programs.debian import unpack_packages
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 MEMBERS = 3
 _PORTS = [2380] * MEMBERS + [2379] * MEMBERS  # for peers, then for clients

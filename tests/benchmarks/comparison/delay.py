@@ -18,17 +18,14 @@ import subprocess
 import threading
 import time
 from collections import deque
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import permutations
 from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING
 
 from tests.kubernetes.network import BRIDGE, NAMESPACES, NODE_ADDRESS
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _TUNSETIFF, _TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 _CLOSED_PORT = 9

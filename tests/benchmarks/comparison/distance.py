@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator, Mapping, Sequence
 from statistics import fmean
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.benchmarks.comparison.client import load_keys, prepared
-from tests.benchmarks.comparison.clusters import running
+from tests.benchmarks.comparison.clusters import Cluster, running
 from tests.benchmarks.comparison.delay import measure_round_trip_ms
 from tests.benchmarks.comparison.results import Row, Samples
-from tests.benchmarks.comparison.runs import alternating, hooked
+from tests.benchmarks.comparison.runs import Plan, alternating, hooked
 from tests.benchmarks.comparison.workloads import Workload
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from tests.benchmarks.comparison.clusters import Cluster
-    from tests.benchmarks.comparison.runs import Plan
 
 ROUND_TRIPS_MS = 2, 10, 60
 TOLERANCE, TOLERANCE_MS = 0.05, 0.3  # a measured round trip may deviate by the larger of these

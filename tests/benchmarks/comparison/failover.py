@@ -5,23 +5,17 @@ from __future__ import annotations
 import asyncio
 import random
 import time
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
 
 from anchor.client import Client, aio
 from tests.benchmarks.comparison.client import prepared
-from tests.benchmarks.comparison.clusters import Anchor, Member, running
+from tests.benchmarks.comparison.clusters import Anchor, Cluster, Member, running
 from tests.benchmarks.comparison.results import Row, Samples
-from tests.benchmarks.comparison.runs import alternating
+from tests.benchmarks.comparison.runs import Plan, alternating
 from tests.benchmarks.comparison.workloads import Workload
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from tests.benchmarks.comparison.clusters import Cluster
-    from tests.benchmarks.comparison.runs import Plan
 
 # A killed leader's connections close. An unplugged one falls silent. A frozen one is silent too,
 # but its kernel still accepts connections.

@@ -5,21 +5,16 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import groupby
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.benchmarks.comparison.client import LoadError, load_keys, prepared
-from tests.benchmarks.comparison.clusters import cpu_seconds, running
+from tests.benchmarks.comparison.clusters import Cluster, Store, cpu_seconds, running
 from tests.benchmarks.comparison.results import DISK, OURS, Row, Samples
-from tests.benchmarks.comparison.workloads import ROWS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from tests.benchmarks.comparison.clusters import Cluster, Store
-    from tests.benchmarks.comparison.workloads import Workload
+from tests.benchmarks.comparison.workloads import ROWS, Workload
 
 HOOK_SECONDS = 30
 WARM_UP_SECONDS = 1.0  # at most, on each cluster before the first run of a row

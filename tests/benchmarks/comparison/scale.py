@@ -3,22 +3,16 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Iterator
 from functools import partial
 from statistics import median
-from typing import TYPE_CHECKING
 
 from tests.benchmarks.comparison.client import load_keys
-from tests.benchmarks.comparison.clusters import Etcd, running
+from tests.benchmarks.comparison.clusters import Cluster, Etcd, running
 from tests.benchmarks.comparison.results import Row, Samples
-from tests.benchmarks.comparison.runs import measure
+from tests.benchmarks.comparison.runs import Plan, measure
 from tests.benchmarks.comparison.workloads import ROWS, Workload
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from tests.benchmarks.comparison.clusters import Cluster
-    from tests.benchmarks.comparison.runs import Plan
 
 GROWTH_ROWS = ("page", "count", "get")
 GROWTH_SIZES = {"keys": 2_000_000, "stored_bytes": 128}

@@ -13,17 +13,15 @@ import os
 import socket
 import threading
 import time
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from tests.benchmarks.counts.member import sitecustomize
 from tests.cluster.processes import RESPONSE_SECONDS
 from tests.cluster.shims import compile_shim
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
 
 SHIM_SYSTEM_CALLS = "ppoll", "preadv2", "pwritev2"
 _POLL_SECONDS = 0.0001

@@ -6,22 +6,17 @@ import json
 import subprocess
 import tempfile
 from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.benchmarks.comparison import client
-from tests.benchmarks.comparison.clusters import running
+from tests.benchmarks.comparison.clusters import Anchor, running
+from tests.benchmarks.comparison.workloads import Workload
 from tests.benchmarks.counts import lockstep
 from tests.benchmarks.counts.member.sitecustomize import START, STOP
 from tests.support.programs.debian import unpack_packages
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from tests.benchmarks.comparison.clusters import Anchor
-    from tests.benchmarks.comparison.workloads import Workload
 
 UNITS = "bytecodes", "calls", "system calls"
 # The waits for other threads depend on the machine's load.

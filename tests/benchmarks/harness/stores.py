@@ -9,7 +9,8 @@ import shutil
 import ssl
 import string
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from tests.benchmarks.harness.cases import KEYS, SMALL_BYTES
@@ -17,10 +18,6 @@ from tests.cluster.processes import Cluster
 from tests.etcd.servers import EtcdCluster
 from tests.security.pki import create_pki
 from tests.support.programs.debian import NotFoundError, unpack_packages
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 VALUE = "v" * SMALL_BYTES
 # Without the log level, etcd logs every slow request.

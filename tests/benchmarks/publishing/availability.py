@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from statistics import median
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from tests.availability.outcomes import FALSELY_READY, FALSELY_UNREADY, TARGETS
 from tests.availability.runner import RELEASE
-from tests.benchmarks.comparison.results import ETCD, OURS
+from tests.benchmarks.comparison.results import ETCD, OURS, Row
 from tests.benchmarks.publishing.tables import paragraph, table
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from tests.benchmarks.comparison.results import Row
 
 Columns: TypeAlias = list[tuple[str, str]]  # each is a group and a store
 

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import log2
-from typing import TYPE_CHECKING
 
+from tests.benchmarks.comparison.results import Row
 from tests.benchmarks.publishing.tables import label
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.benchmarks.comparison.results import Row
 
 _WIDTH, _LEFT, _RIGHT, _BAR, _GAP, _HEAD = 800, 310, 60, 18, 8, 38
 _TITLE = "Throughput of anchor ÷ etcd, with the same gRPC client (logarithmic scale)"

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import json
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from anchor.settings import VERSION
 from tests.benchmarks.comparison.results import Row
 from tests.benchmarks.comparison.workloads import ROWS
 from tests.benchmarks.publishing.machine import describe
 from tests.cluster.processes import ROOT
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 DIRECTORY = Path(__file__).parent.parent / "results"
 _CODE = "--", "anchor", ":!anchor/manual"

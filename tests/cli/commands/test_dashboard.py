@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +13,6 @@ from anchor.cli.parse.actions import Plan, RunCluster, RunDashboard, RunNode, Sh
 from anchor.tui.themes import THEMES
 from tests.support.ports import free_ports
 from tests.tui.pty_terminal import Terminal
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def plan(*arguments: str, **environ: str) -> Plan:

@@ -6,7 +6,7 @@ import json
 import signal
 import subprocess
 import time
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -17,9 +17,6 @@ from anchor.formats import text
 from anchor.formats.text import ImportFormatError
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply, json_reply, problem
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 LINES = b"".join(b'{"key":"%d","value":""}\n' % i for i in range(100, 110))
 DONE = json_reply({"lines_done": 3, "deleted": 0})

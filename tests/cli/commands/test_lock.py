@@ -6,7 +6,8 @@ import os
 import signal
 import socket
 import subprocess
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -19,10 +20,6 @@ from tests.cluster.harness.programs import paused
 from tests.cluster.processes import Cluster, is_running, running_cluster
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

@@ -6,7 +6,7 @@ import json
 import os
 import pty
 import subprocess
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,9 +14,6 @@ from anchor.backup.recovery import examine
 from tests.backup.samples import ADDRESSES, follower
 from tests.cli.processes import COMMAND, environment, run
 from tests.storage.builders import opened
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import stat
 from hashlib import sha256
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from cryptography import x509
@@ -12,9 +12,6 @@ from cryptography import x509
 from anchor.security.names import user_in
 from tests.api.serving import serving
 from tests.cli.processes import run
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

@@ -5,19 +5,16 @@ from __future__ import annotations
 import json
 import os
 import socket
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
+from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 
 from tests.backup.samples import RECORDS, written
 from tests.cli.processes import run
 from tests.client.fakes import Act, FakeNode, Reply, problem
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-    from subprocess import CompletedProcess
 
 pytestmark = pytest.mark.system
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from subprocess import CompletedProcess
 
 import pytest
 
@@ -12,10 +13,6 @@ from tests.api.serving import serving
 from tests.cli.processes import run
 from tests.security.issuers import FakeIssuer
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from subprocess import CompletedProcess
 
 pytestmark = pytest.mark.system
 

@@ -7,25 +7,21 @@ import os
 import pty
 import signal
 import subprocess
-from typing import TYPE_CHECKING, cast
+from collections.abc import Iterator
+from pathlib import Path
+from typing import cast
 
 import pytest
 
 from anchor.cli.commands.read_write.watch import PendingChanges
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
-from anchor.client import Change, Client, Compacted
+from anchor.client import Change, Client, Compacted, Watch
 from tests.cli.processes import COMMAND, environment, read_to_end, run
 from tests.client.fakes import FakeNode, Reply, json_reply
 from tests.client.replies import NUMBERS, line, put, watch_reply
 from tests.cluster import forking
 from tests.cluster.processes import Cluster, running_cluster
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from anchor.client import Watch
 
 pytestmark = pytest.mark.system
 

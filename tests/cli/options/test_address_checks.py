@@ -6,7 +6,7 @@ import dataclasses
 import json
 import signal
 import subprocess
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -17,9 +17,6 @@ from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.settings import CredentialFiles, Settings
 from tests.cli.processes import COMMAND, environment
 from tests.support.ports import free_ports
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def warnings(line: str) -> tuple[str, ...]:

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import configparser
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, RunNode, RunSubcommand, UsageErrors
+from anchor.settings import Settings
 from tests.cli.processes import ROOT
-
-if TYPE_CHECKING:
-    from anchor.settings import Settings
 
 # The variables that Kubernetes injects for the Services "anchor" (with a named port) and
 # "anchor-http".

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, RunNode, UsageErrors
-
-if TYPE_CHECKING:
-    from anchor.settings import Settings
+from anchor.settings import Settings
 
 
 def plan(line: str = "", **environ: str) -> Plan:

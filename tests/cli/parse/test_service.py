@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +13,6 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Show, UsageErrors
 from anchor.cli.parse.parser import read_local
 from anchor.cli.serve.systemd import DATA_DIRECTORY
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def install(arguments: str, file: Path, **environ: str) -> RunInstall:

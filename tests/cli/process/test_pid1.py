@@ -13,8 +13,8 @@ import signal
 import subprocess
 import sys
 import termios
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -24,9 +24,6 @@ from tests.cluster.processes import children_of
 from tests.support.ports import consecutive_ports
 from tests.support.waiting import eventually
 from tests.tui.pty_terminal import Terminal
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 pytestmark = [
     pytest.mark.system,

@@ -12,9 +12,11 @@ import sys
 import threading
 import time
 import urllib.request
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from types import TracebackType
+from typing import Self
 
 import pytest
 
@@ -25,10 +27,6 @@ from anchor.cli.serve.local_cluster import node_arguments, not_ready_reason
 from tests.cli.processes import ROOT, environment, read_until
 from tests.cluster.processes import wait_until_gone
 from tests.support.ports import consecutive_ports
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from types import TracebackType
 
 pytestmark = pytest.mark.system
 

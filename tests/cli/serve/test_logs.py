@@ -12,7 +12,8 @@ import shlex
 import subprocess
 import sys
 import warnings
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -22,10 +23,6 @@ from anchor.api.auth.audit import Actor, AuditLog
 from anchor.cli.serve import logs
 from anchor.node.events import Events
 from anchor.system import line_writer
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 class Terminal(io.StringIO):

@@ -10,7 +10,7 @@ import socket
 import subprocess
 import sys
 import time
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -19,9 +19,6 @@ from anchor.cli.terminal.errors import StartError
 from anchor.settings import LOCK_FILE
 from anchor.storage.disk_space import DiskSpace
 from anchor.system.sd_notify import ServiceManager
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "::1", "0.0.0.0", "::"])  # noqa: S104

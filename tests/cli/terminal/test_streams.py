@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import subprocess
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -11,9 +11,6 @@ from anchor.cli.terminal.streams import open_output
 from tests.backup.samples import RECORDS, written
 from tests.cli.processes import COMMAND, environment
 from tests.client.fakes import FakeNode, Reply
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 LINES = b'{"key":"a","value":"1"}\n'
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import gc
+from collections.abc import Callable, Coroutine, Generator
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 
@@ -14,9 +15,6 @@ from anchor.client.core import retry
 from anchor.client.http import pool
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
 from tests.client.replies import line, put, watch_reply
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Generator
 
 
 class CancelledAt:

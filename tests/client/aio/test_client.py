@@ -10,7 +10,7 @@ import re
 import selectors
 import socket
 import time
-from typing import TYPE_CHECKING
+from asyncio import StreamReader, StreamWriter
 
 import pytest
 
@@ -24,9 +24,6 @@ from anchor.client.http.framing import MAX_HEAD_BYTES, MAX_LINE_BYTES, Body, tak
 from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.stopwatch import Stopwatch
-
-if TYPE_CHECKING:
-    from asyncio import StreamReader, StreamWriter
 
 
 def test_both_clients_have_the_same_methods_and_signatures() -> None:

@@ -6,8 +6,9 @@ import os
 import socket
 import ssl
 import threading
+from collections.abc import Callable, Iterator
 from contextlib import closing
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -18,10 +19,6 @@ from anchor.security import names, pki_directory
 from tests.api.serving import Server, serving
 from tests.client.fakes import error_of
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

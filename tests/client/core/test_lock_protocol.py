@@ -6,18 +6,15 @@ import asyncio
 import json
 import random
 from http.client import HTTPMessage
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.client.core.backoff import Backoff
 from anchor.client.core.lock_protocol import LockProtocol, LockQueue
+from anchor.client.core.retry import TimeBudget
 from anchor.client.errors import Refused
 from anchor.client.http.connections import Request, Response
 from anchor.client.http.responses import SessionLost
-
-if TYPE_CHECKING:
-    from anchor.client.core.retry import TimeBudget
 
 
 class FakeCaller:

@@ -8,17 +8,14 @@ import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from anchor.client import Client
 from tests.cluster.backups.support import endpoints, run_cli
 from tests.cluster.processes import ROOT, NodeProcess, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 def save_backup(node: NodeProcess, file: Path) -> Callable[[Path], None]:

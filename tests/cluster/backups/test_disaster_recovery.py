@@ -9,17 +9,12 @@ import shlex
 import shutil
 import subprocess
 import textwrap
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from pathlib import Path
 
 from tests.cluster.harness.manual_setup import arguments_of, with_ports_of
-from tests.cluster.processes import ROOT, Cluster, command, running_cluster
+from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
 
 KEYS = 12
 KEYS_FOR_COMPACTION = 100

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
@@ -11,10 +12,6 @@ from tests.cluster.backups.abandoning import copy_disk, save_backup
 from tests.cluster.backups.support import check_watch_fails, endpoints, write
 from tests.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import READY_SECONDS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 TIMELINES = 3
 

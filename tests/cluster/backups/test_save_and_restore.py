@@ -9,7 +9,7 @@ import pty
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -22,9 +22,6 @@ from tests.cluster.backups.support import endpoints, run_cli
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 PAIRS = 20
 

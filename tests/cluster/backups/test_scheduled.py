@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.backup.file_format import BackupReader
-from anchor.backup.scheduled.listing import list_backups
-from tests.cluster.processes import running_cluster
+from anchor.backup.scheduled.listing import BackupFile, list_backups
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from anchor.backup.scheduled.listing import BackupFile
-    from tests.cluster.processes import NodeProcess
 
 INTERVAL_SECONDS = 5
 

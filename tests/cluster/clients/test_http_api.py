@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import pytest
 
 from anchor.settings import MAX_VALUE_BYTES
+from tests.cluster.processes import Cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from tests.cluster.processes import Cluster
 
 ODD_KEYS = [
     b"plain",

@@ -6,22 +6,17 @@ import json
 import random
 import socket
 from base64 import b64decode, b64encode
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
-from typing import TYPE_CHECKING
 
 import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.cluster.processes import NodeProcess
 
 MIB = 1 << 20
 TIMEOUT_SECONDS = 120.0

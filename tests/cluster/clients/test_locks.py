@@ -5,22 +5,17 @@ from __future__ import annotations
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client import Client, Key, Locked
+from anchor.client import Client, Entry, Key, Locked
 from anchor.client.core.lock_queue import LockQueue
-from anchor.client.core.retry import RetryingCaller
+from anchor.client.core.retry import RetryingCaller, TimeBudget
+from anchor.client.http.connections import Request, Response
 from tests.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.cluster.harness.programs import endpoints, paused
+from tests.cluster.processes import Cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from anchor.client import Entry
-    from anchor.client.core.retry import TimeBudget
-    from anchor.client.http.connections import Request, Response
-    from tests.cluster.processes import Cluster
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,10 +14,6 @@ from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
 from tests.support.waiting import eventually
 from tests.witness.pair import SHORT_TIMEOUTS, running_fragile_pair
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 LARGE = os.urandom(4000)
 WARNING = "but large ones do not"

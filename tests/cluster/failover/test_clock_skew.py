@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import random
 import time
+from collections.abc import Callable
 from email.utils import parsedate_to_datetime
-from typing import TYPE_CHECKING
+from pathlib import Path
+
+import pytest
 
 from tests.cluster.harness.clocks import MAX_SKEW_SECONDS, HostClock
 from tests.cluster.harness.sessions import open_session, sessions
@@ -13,12 +16,6 @@ from tests.cluster.processes import Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    import pytest
 
 # Expiry is checked twice per second, at whole seconds of the session clock.
 EXPIRY_SLACK_SECONDS = 15.0

@@ -6,23 +6,20 @@ import json
 import socket
 import subprocess
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Collection
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
 from tests.cluster.counters import COUNTERS, RunResult, run
 from tests.cluster.harness.counter_client import ClientStats
+from tests.cluster.harness.leader_faults import LeaderFaults
 from tests.cluster.harness.sessions import open_session, sessions
 from tests.cluster.membership import is_removed
 from tests.cluster.processes import Cluster, NodeProcess, command, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-    from pathlib import Path
-
-    from tests.cluster.harness.leader_faults import LeaderFaults
 
 
 class RecordedWrite(NamedTuple):

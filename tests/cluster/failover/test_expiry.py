@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections import deque
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,9 +14,6 @@ from tests.cluster.harness.sessions import open_session
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 TTL_SECONDS = 4
 # Includes an election.

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -12,10 +13,6 @@ from tests.cluster.kill import MAX_FAILOVER_SECONDS, check_no_loss, kill_all_onc
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 @pytest.fixture(scope="module")

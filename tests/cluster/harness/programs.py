@@ -5,16 +5,12 @@ from __future__ import annotations
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
-from tests.cluster.processes import ROOT
+from tests.cluster.processes import ROOT, Cluster, NodeProcess
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.cluster.processes import Cluster, NodeProcess
 
 
 def endpoints(cluster: Cluster) -> str:

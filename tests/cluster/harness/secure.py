@@ -4,18 +4,13 @@ from __future__ import annotations
 
 import json
 import ssl
+from collections.abc import Iterator
 from contextlib import contextmanager
 from copy import copy
-from typing import TYPE_CHECKING
+from pathlib import Path
 
-from tests.cluster.processes import Cluster
+from tests.cluster.processes import Cluster, NodeProcess
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
 
 
 @contextmanager

@@ -5,19 +5,15 @@ from __future__ import annotations
 import http.client
 import itertools
 import json
+import ssl
 import threading
 import time
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple, Protocol, Self
+from typing import NamedTuple, Protocol, Self
 
-from tests.cluster.processes import RESPONSE_SECONDS, HttpsConnection
+from tests.cluster.processes import RESPONSE_SECONDS, HttpsConnection, NodeProcess
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    import ssl
-
-    from tests.cluster.processes import NodeProcess
 
 COMMIT_UNKNOWN = "commit_unknown"
 # Delay between a client's writes. Without it, the clients starve nodes that are starting or

@@ -5,17 +5,14 @@ from __future__ import annotations
 import http.client
 import json
 import subprocess
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.system import failpoints
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 FLAGS = ("--replace-lost", "--request-timeout=1s")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -12,9 +12,6 @@ from tests.cluster.membership import get_json, is_removed, run
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def new_node(directory: Path, number: int, cluster: Cluster, *flags: str) -> NodeProcess:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import gevent
 
@@ -12,9 +12,6 @@ from anchor.transport import LocalMember, Transport
 from tests.cluster.members.support import fails_to_start, post, rolled_back, write
 from tests.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_rolled_back_node_exits_until_started_with_replace(

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 from anchor.client import Client
 from tests.cluster.processes import NodeProcess, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 WRONG_CLUSTER = (503, "wrong_cluster")
 

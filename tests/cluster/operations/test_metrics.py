@@ -5,22 +5,17 @@ from __future__ import annotations
 import json
 import threading
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, running_cluster
 from tests.etcd.servers import Stubs
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster, NodeProcess
 
 FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB")
 LARGE = bytes(1 << 20)

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.processes import NodeProcess, children_of
 from tests.support.ports import free_ports
 from tests.system.fake_systemd import FakeServiceManager
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def test_node_sends_ready_watchdog_and_stopping_notifications(tmp_path: Path) -> None:

@@ -5,18 +5,15 @@ from __future__ import annotations
 import json
 import ssl
 from base64 import b64encode
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.harness.small_disk import MIB, fill, small_disk, status_of
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.security.pki import create_pki
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 @contextmanager

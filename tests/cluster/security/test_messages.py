@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.client import Client
 from tests.cli.processes import run
 from tests.cluster.harness.manual_setup import cluster_from_manual
 from tests.cluster.harness.secure import new_token
+from tests.cluster.processes import Cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster
 
 
 def test_a_user_who_may_not_see_the_state(tmp_path: Path) -> None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from datetime import UTC, datetime
 from itertools import cycle
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -17,15 +18,9 @@ from anchor.security.pki_directory import replace_administrator
 from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.manual_setup import cluster_from_manual
 from tests.cluster.harness.secure import compact_log, new_token, request_as
-from tests.cluster.processes import NodeProcess
+from tests.cluster.processes import Cluster, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster
 
 
 @pytest.fixture(scope="module")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import ssl
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import grpc
 import pytest
@@ -13,15 +14,9 @@ import pytest
 from anchor.etcd import etcd_pb2
 from tests.cluster.harness.secure import new_token
 from tests.cluster.harness.writers import Writers
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.security.pki import create_pki
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster, NodeProcess
 
 
 def restart(cluster: Cluster, node: NodeProcess, *flags: str) -> None:

@@ -9,9 +9,11 @@ import itertools
 import json
 import subprocess
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from subprocess import PIPE, STDOUT
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 import grpc
 import pytest
@@ -21,17 +23,11 @@ from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.backups.support import run_cli
 from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS
 from tests.cluster.harness.secure import compact_log, new_token, request_as, running_secure_cluster
-from tests.cluster.processes import NodeProcess
+from tests.cluster.processes import Cluster, NodeProcess
 from tests.etcd.servers import program
 from tests.security.pki import create_pki
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster
 
 
 class User(NamedTuple):

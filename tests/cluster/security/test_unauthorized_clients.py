@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import socket
 import ssl
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPSConnection
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import grpc
 import pytest
@@ -20,10 +22,6 @@ from anchor.security.names import NODE_FILES, USER_FILES
 from tests.api.auth.secured_app import TABLE, USERS, denial_status
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 class SecureNode(NamedTuple):

@@ -5,14 +5,11 @@ from __future__ import annotations
 import json
 import random
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.processes import Cluster, bootstrap_single_node
 from tests.cluster.shims import compile_shim
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 MAX_ACCEPTED_MIB = 32
 

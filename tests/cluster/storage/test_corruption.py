@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import json
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def has_exited(node: NodeProcess) -> bool:

@@ -7,9 +7,10 @@ import os
 import random
 import shutil
 import subprocess
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -20,10 +21,6 @@ from tests.cluster.harness.small_disk import MIB, fill, mounted, small_disk, sta
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.cluster.shims import compile_shim
 from tests.support.waiting import READY_SECONDS, eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 def outcome_of(node: NodeProcess, method: str, path: str, **headers: str) -> tuple[int, str]:

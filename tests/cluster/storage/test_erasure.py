@@ -8,15 +8,12 @@ from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import count
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.cluster.processes import NodeProcess, placements, running_cluster
 from tests.cluster.storage.erasing import SECRET, compact, places, write
 from tests.storage.raw_files import files_with
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 KEPT = b"current-" * 8
 FLAGS = ("--request-timeout", "60s")

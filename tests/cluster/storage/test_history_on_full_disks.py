@@ -6,9 +6,10 @@ import random
 import shutil
 import subprocess
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -17,10 +18,6 @@ from tests.cluster.harness.small_disk import MIB, small_disk, status_of
 from tests.cluster.processes import Cluster, NodeProcess
 from tests.diagnostics.doctor.fixing import wait_for
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 @contextmanager

@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any
+from http.client import HTTPResponse
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from anchor.client import Client
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess
 from tests.cluster.shims import compile_shim
 from tests.etcd.clients.programs import go_scenario
 from tests.etcd.services.support import LEASE, keep_alive
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from http.client import HTTPResponse
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
 
 KEYS = 5
 STALLED = "etcdserver: this member cannot apply committed entries"

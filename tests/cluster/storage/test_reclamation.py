@@ -5,14 +5,11 @@ from __future__ import annotations
 import json
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.node.diskspace.reclaim import MIN_GAIN_BYTES
 from tests.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 VALUES = 20
 VALUE_BYTES = 1 << 20

@@ -6,15 +6,11 @@ import os
 import random
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.cluster.harness.writers import Writers, missing_keys
-from tests.cluster.processes import NodeProcess, running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from tests.cluster.processes import Cluster
 
 FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB")
 VALUE_BYTES = 64 << 10

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.etcd.servers import program
 from tests.support.programs.golang import build_program
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @contextmanager

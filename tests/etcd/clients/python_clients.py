@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from hashlib import sha256
 from io import BytesIO
 from queue import Queue
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import etcd3
 import etcd3gw
 import pytest
 
-from tests.cluster.processes import running_cluster
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.cluster.processes import Cluster
+from tests.cluster.processes import Cluster, running_cluster
 
 os.environ.pop("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", None)  # the nodes must not inherit it
 

@@ -7,7 +7,8 @@ import re
 import shlex
 import signal
 import subprocess
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -16,10 +17,6 @@ from tests.cluster.processes import running_cluster
 from tests.etcd.clients.programs import read_line, running_etcdctl
 from tests.etcd.servers import program, running_anchor, running_etcd
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

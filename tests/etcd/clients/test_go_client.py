@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.client import Client, Key
 from tests.cluster.harness.programs import endpoints
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.etcd.clients.programs import go_scenario
 from tests.etcd.servers import running_etcd
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.cluster.processes import Cluster, NodeProcess
 
 pytestmark = pytest.mark.system
 

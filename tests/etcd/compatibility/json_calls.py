@@ -5,10 +5,8 @@ from __future__ import annotations
 import json
 from base64 import b64encode
 from contextlib import closing
-from typing import TYPE_CHECKING, Any, TypeAlias
-
-if TYPE_CHECKING:
-    from http.client import HTTPConnection
+from http.client import HTTPConnection
+from typing import Any, TypeAlias
 
 Fields: TypeAlias = "dict[str, Any]"
 

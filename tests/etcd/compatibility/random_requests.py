@@ -6,15 +6,13 @@ Go's order of equal elements, or on applying the limit before sorting (see ``_so
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+import random
+from collections.abc import Callable
+from typing import TypeAlias
 
 from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
 
 Request: TypeAlias = (
     pb.RangeRequest

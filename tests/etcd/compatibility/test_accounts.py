@@ -7,9 +7,10 @@ import os
 import subprocess
 import sys
 from base64 import b64encode
+from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 import bcrypt
@@ -21,9 +22,6 @@ from anchor.etcd.etcd_pb2 import AuthUserGetResponse
 from anchor.etcd.methods import AUTH_METHODS
 from tests.etcd.compatibility.json_calls import Fields, b, post
 from tests.etcd.servers import LOGIN_TIMEOUT, program, running_anchor, running_etcd
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 pytestmark = pytest.mark.system
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import ssl
+from collections.abc import Callable, Iterator
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,9 +13,6 @@ from tests.cluster.processes import Cluster
 from tests.etcd.compatibility.json_calls import Fields, b, post
 from tests.etcd.servers import running_etcd
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 pytestmark = pytest.mark.system
 

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
+from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from tests.cluster.processes import running_cluster
 from tests.etcd.servers import Stubs, running_anchor, running_etcd
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from google.protobuf.message import Message
 
 pytestmark = pytest.mark.system
 

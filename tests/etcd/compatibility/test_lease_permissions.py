@@ -6,9 +6,10 @@ import itertools
 import json
 import queue
 from base64 import b64encode
+from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 import grpc
 import pytest
@@ -16,12 +17,7 @@ import pytest
 from anchor.etcd import election_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import AUTH_METHODS, METHODS
-from tests.etcd.servers import running_anchor, running_etcd
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.etcd.servers import Stubs
+from tests.etcd.servers import Stubs, running_anchor, running_etcd
 
 pytestmark = pytest.mark.system
 

@@ -6,17 +6,14 @@ import ast
 import re
 import zlib
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
+from google.protobuf.descriptor import Descriptor
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from anchor.etcd import services
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from tests.etcd.servers import program
-
-if TYPE_CHECKING:
-    from google.protobuf.descriptor import Descriptor
 
 # The requests of etcd 3.7 and the messages within them, without Downgrade, which is refused.
 NEWEST = """

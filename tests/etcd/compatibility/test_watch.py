@@ -2,27 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing
-from typing import TYPE_CHECKING, Protocol
+from pathlib import Path
+from typing import Protocol
 
 import pytest
+from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
+from anchor.etcd.service import EtcdService
 from anchor.etcd.services.watch import WatchService
 from tests.api.users import plain_service
 from tests.etcd.compatibility.clients import EtcdClient
 from tests.etcd.nodes import running_node
 from tests.etcd.servers import running_etcd
 from tests.etcd.watch.client import open_watch_stream
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from google.protobuf.message import Message
-
-    from anchor.etcd.service import EtcdService
 
 pytestmark = pytest.mark.system
 

@@ -6,16 +6,14 @@ import http.client
 import json
 import socket
 import ssl
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 from urllib.parse import urlencode
 
 from tests.cluster.processes import HttpsConnection
 from tests.support.waiting import READY_SECONDS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 Object = dict[str, Any]
 

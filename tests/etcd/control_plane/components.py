@@ -6,15 +6,13 @@ import json
 import os
 import secrets
 import subprocess
-from typing import TYPE_CHECKING, Self
+from pathlib import Path
+from typing import Self
 
 from tests.etcd.control_plane.api import Api, ApiError
 from tests.etcd.control_plane.kubeadm import program
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 APISERVER = "kube-apiserver"
 CONTROLLER_MANAGER = "kube-controller-manager"

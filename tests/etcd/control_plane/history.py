@@ -8,12 +8,10 @@ segment from a list. Nothing is checked in the gap between two segments, so call
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
-from typing import TYPE_CHECKING, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+from typing import NamedTuple
 
 State = dict[str, int]
 ADDED, MODIFIED, DELETED = "ADDED", "MODIFIED", "DELETED"

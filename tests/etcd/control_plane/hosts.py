@@ -12,17 +12,14 @@ import shlex
 import ssl
 import subprocess
 import textwrap
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command
 from tests.etcd import servers
 from tests.etcd.control_plane.kubeadm import create_certificates
 from tests.support.ports import free_ports
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 PAGE = ROOT / "anchor/manual/kubernetes.md"
 

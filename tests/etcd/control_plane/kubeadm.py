@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import yaml
 
 from tests.support.programs.conda import require_package
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 VERSION = "1.34.3"
 _API_VERSION = "kubeadm.k8s.io/v1beta4"

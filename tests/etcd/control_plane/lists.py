@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import TYPE_CHECKING
 
-from tests.etcd.control_plane.api import ApiError, name_of, revision_of
+from tests.etcd.control_plane.api import Api, ApiError, Object, name_of, revision_of
 from tests.etcd.control_plane.history import ADDED, Listing
-
-if TYPE_CHECKING:
-    from tests.etcd.control_plane.api import Api, Object
 
 PAGE_SIZE = 4
 

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from tests.etcd.control_plane.api import ApiError
+from tests.etcd.control_plane.api import Api, ApiError, Object
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from tests.etcd.control_plane.api import Api, Object
 
 
 class Collection(NamedTuple):

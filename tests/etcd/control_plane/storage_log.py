@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
+from collections.abc import Iterable
+from pathlib import Path
 
 # The apiserver logs warnings and errors with the prefixes W, E and F, and its etcd client in JSON.
 _PROBLEM = re.compile(r'[WEF]\d{4} |\{"level":"(?!info|debug)')

@@ -7,12 +7,12 @@ import os
 import random
 from contextlib import ExitStack
 from http import HTTPStatus
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.etcd.control_plane import lists, objects
-from tests.etcd.control_plane.api import ApiError, revision_of
+from tests.etcd.control_plane.api import Api, ApiError, revision_of
 from tests.etcd.control_plane.components import APISERVER, ControlPlane
 from tests.etcd.control_plane.hosts import BUSY_MACHINE, Hosts
 from tests.etcd.control_plane.storage_log import (
@@ -24,11 +24,6 @@ from tests.etcd.control_plane.storage_log import (
 )
 from tests.etcd.control_plane.workload import Workload, wait_for_progress
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.etcd.control_plane.api import Api
 
 ROUNDS = int(os.environ.get("CONTROL_PLANE_ROUNDS", "1"))
 LARGE_EVENTS = objects.events_in("default")

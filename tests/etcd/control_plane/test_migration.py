@@ -4,21 +4,16 @@ from __future__ import annotations
 
 import json
 from http import HTTPStatus
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.etcd.control_plane import objects
-from tests.etcd.control_plane.api import ApiError, name_of, revision_of
+from tests.etcd.control_plane.api import Api, ApiError, Object, name_of, revision_of
 from tests.etcd.control_plane.components import APISERVER, ControlPlane
 from tests.etcd.control_plane.hosts import BUSY_MACHINE, Hosts
 from tests.etcd.control_plane.load_balancer import LoadBalancer
 from tests.etcd.control_plane.storage_log import RESTORE, StorageLog, unexplained, without_overload
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.etcd.control_plane.api import Api, Object
 
 # Nothing changes these while the test does not.
 STABLE_PATHS = (

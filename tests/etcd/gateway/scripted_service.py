@@ -7,15 +7,12 @@ echoes its request.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
 
 import gevent
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 WATCH_ENDED = "the watch is over"
 

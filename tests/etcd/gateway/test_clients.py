@@ -10,9 +10,11 @@ import json
 import socket
 import ssl
 from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection, IncompleteRead
-from typing import TYPE_CHECKING, Any, TypeAlias
+from pathlib import Path
+from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
 import grpc
@@ -21,10 +23,6 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import Cluster, running_cluster
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import select
 from base64 import b64encode
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 from falcon.testing import Result, TestClient
+from google.protobuf.message import Message
 
 from anchor.api.app import create_app
 from anchor.etcd import etcd_pb2 as pb
@@ -17,22 +19,14 @@ from anchor.etcd.gateway.decoding import MAX_MESSAGE_BYTES, parse_request
 from anchor.etcd.gateway.encoding import encode_response
 from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.methods import METHODS
-from tests.api.server.both_parsers import REWRITES, comparable, is_fast_path
-from tests.api.serving import serving
+from tests.api.server.both_parsers import REWRITES, Rewrite, comparable, is_fast_path
+from tests.api.serving import Client, Server, serving
 from tests.api.stores import NodeStore, running_store
 from tests.api.users import as_plain_node
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from google.protobuf.message import Message
-
-    from tests.api.server.both_parsers import Rewrite
-    from tests.api.serving import Client, Server
 
 HEADER = pb.ResponseHeader(cluster_id=2**64 - 1, member_id=1, revision=2**53 + 1, raft_term=3)
 HEADER_TEXT = (

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
+import grpc
 import pytest
 
 from tests.api.serving import serving
 from tests.etcd.grpc.calls import connected
 from tests.etcd.grpc.fake_server import FakeGrpcServer
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    import grpc
 
 
 @pytest.fixture(scope="module")

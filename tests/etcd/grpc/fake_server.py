@@ -8,16 +8,13 @@ from __future__ import annotations
 
 import logging
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
 
 import anchor.etcd.service
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.services.fast_path import FastPathService
 from tests.api.serving import SLEEPS, Server, main
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 KILLED = "a stream was killed"
 DONE = "slept long enough"

@@ -5,14 +5,12 @@ from __future__ import annotations
 import contextlib
 import socket
 import struct
-from typing import TYPE_CHECKING, Protocol, Self
+from collections.abc import Iterator
+from typing import Protocol, Self
 
 from hpack import Decoder, Encoder
 
 from anchor.etcd import etcd_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, PRIORITY, RESET, SETTINGS, PUSH, PING, GOAWAY, WINDOW, CONTINUATION = range(10)

@@ -3,25 +3,21 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unittest.mock import Mock
 
 import gevent
 from gevent import socket
 from hpack import Decoder, Encoder
 
+from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.responses.chunked import ChunkedMessage
 from tests.etcd.grpc.accounting import admit_all, discarding
 from tests.etcd.grpc.raw_client import DATA, PING, PREFACE, SETTINGS, WINDOW, RawClient, frame
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.etcd import etcd_pb2 as pb
-
 
 MIB = 1 << 20
 CHUNK = b"x" * (64 << 10)

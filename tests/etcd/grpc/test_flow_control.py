@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unittest.mock import Mock
 
 import gevent
@@ -36,9 +37,6 @@ from tests.etcd.grpc.raw_client import (
 from tests.etcd.grpc.slow_clients import MIB, Client
 from tests.http2.messages import with_prefix
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 pytestmark = pytest.mark.system
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import grpc
 import pytest
@@ -11,17 +12,12 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from tests.api.serving import serving
 from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.etcd.clients.programs import go_scenario
 from tests.etcd.grpc.calls import call, connected, get
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.etcd.grpc.raw_client import WATCH
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.cluster.processes import NodeProcess
 
 pytestmark = pytest.mark.system
 

@@ -6,8 +6,8 @@ import contextlib
 import socket
 import struct
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -36,9 +36,6 @@ from tests.etcd.grpc.raw_client import (
     message,
 )
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 pytestmark = pytest.mark.system
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
@@ -22,9 +22,6 @@ from tests.etcd.grpc.raw_client import (
 )
 from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 pytestmark = pytest.mark.system
 

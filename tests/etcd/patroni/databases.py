@@ -7,17 +7,13 @@ import json
 import os
 import re
 import signal
+import subprocess
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from tests.etcd.patroni.programs import NOBODY
+from tests.etcd.patroni.programs import NOBODY, Programs
 from tests.support.ports import free_ports
-
-if TYPE_CHECKING:
-    import subprocess
-
-    from tests.etcd.patroni.programs import Programs
 
 MANUAL = Path(__file__).parents[3] / "anchor/manual/etcd.md"
 SCOPE = "rows"

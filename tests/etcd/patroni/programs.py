@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-from typing import IO, TYPE_CHECKING
+from pathlib import Path
+from typing import IO
 
 from tests.support.programs import pypi
 from tests.support.programs.debian import unpack_packages
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 POSTGRESQL = (
     "postgresql-15",

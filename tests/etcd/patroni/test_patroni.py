@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +13,6 @@ from tests.etcd.patroni.rounds import running_databases
 from tests.etcd.patroni.rows import Row, find_violations
 from tests.etcd.patroni.two_hosts import Roles, running_hosts
 from tests.support.programs.debian import require_packages
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 TTL = 20
 

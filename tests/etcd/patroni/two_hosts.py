@@ -8,23 +8,19 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 from tests.etcd.patroni.databases import Database
+from tests.etcd.patroni.programs import Programs
 from tests.etcd.patroni.replication import TIMEOUT_SECONDS, Replication, wait_until
 from tests.etcd.patroni.rows import Writer, find_two_primaries
 from tests.soak.faults.host import admin_request
-from tests.soak.witness.pair import Pair
+from tests.soak.witness.pair import Pair, PairHost
 from tests.soak.witness.scenarios import accepts_write
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.etcd.patroni.programs import Programs
-    from tests.soak.witness.pair import PairHost
 
 # A lost host is silent and its programs are killed. An isolated one reaches neither the other host
 # nor the witness. After a link failure, both still reach the witness.

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import subprocess
 from base64 import b64encode
+from collections.abc import Iterator
 from contextvars import copy_context
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 from unittest.mock import Mock
 
 import bcrypt
@@ -14,11 +15,13 @@ import gevent
 import pytest
 from gevent.queue import Queue
 from google.protobuf.json_format import MessageToJson
+from google.protobuf.message import Message
 
 from anchor.api.app import etcd_service
 from anchor.api.auth import authorized_watches
 from anchor.api.auth.authorizer import authorize_grpc_call
 from anchor.api.limits import Limits
+from anchor.api.net.grpc_socket import GrpcSocket
 from anchor.etcd import election_pb2, health_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
@@ -31,7 +34,7 @@ from anchor.event_loop.request_trace import current_requester, spawn_with_contex
 from anchor.fsm import encode_put
 from anchor.node.watch.fan_out import NullFormat, WatchScope
 from anchor.replica.errors import NoLeader
-from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller
+from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, Requirement, current_caller
 from anchor.security.passwords import hash_password, verify_password
 from anchor.security.permissions import Permissions
 from anchor.security.users import USER
@@ -40,14 +43,6 @@ from tests.api.serving import serving
 from tests.api.stores import NodeStore, running_store
 from tests.api.users import as_plain_node
 from tests.etcd.servers import LOGIN_TIMEOUT, program
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from google.protobuf.message import Message
-
-    from anchor.api.net.grpc_socket import GrpcSocket
-    from anchor.security.access_policy import Requirement
 
 READ, WRITE, BOTH = pb.Permission.READ, pb.Permission.WRITE, pb.Permission.READWRITE
 SECRET = "secret"  # noqa: S105 - a test password

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.service import EtcdService
 from anchor.etcd.services import cluster
+from anchor.node.node import Node
 from tests.api.users import plain_service
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from anchor.etcd.service import EtcdService
-    from anchor.node.node import Node
 
 
 def test_member_list_has_full_client_urls(service: EtcdService, node: Node) -> None:

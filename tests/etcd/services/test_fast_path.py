@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 from gevent.event import AsyncResult
 
 from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.service import EtcdService
 from anchor.etcd.services.fast_path import FastPathService
+from anchor.node.node import Node
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.settings import MAX_KEY_BYTES
 from tests.api.users import as_plain_node
 from tests.etcd.nodes import TIMEOUT_SECONDS
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from anchor.etcd.service import EtcdService
-    from anchor.node.node import Node
 
 LARGE = b"x" * (64 << 10)
 KEYS = {b"a": b"1", b"k" * 127: b"2", b"k" * 128: b"3", b"large": LARGE}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import gevent
 import pytest
@@ -14,13 +14,11 @@ from anchor.etcd.services.range import build_range_response
 from anchor.event_loop import yielding
 from anchor.fsm import MAX_SCANNED_KEYS, encode_put
 from anchor.fsm.mvcc.recent_changes import MAX_CHANGES
+from anchor.node.node import Node
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.storage.state import separation
 from tests.etcd.nodes import BufferingService, failing_submit
-
-if TYPE_CHECKING:
-    from anchor.node.node import Node
 
 ALL = b"\0"
 """As both key and ``range_end``, it selects all keys."""

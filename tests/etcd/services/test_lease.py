@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import gevent
 import pytest
@@ -14,16 +15,12 @@ from anchor.api.limits import Limits
 from anchor.api.sessions import Sessions
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.service import EtcdService
 from anchor.etcd.services.lease import lease_expiry, lease_id
 from anchor.fsm import Expiry
 from anchor.replica.errors import CommitUnknown
 from tests.api.stores import NodeStore, running_store
 from tests.api.users import plain_service
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.etcd.service import EtcdService
 
 
 @pytest.mark.parametrize("lease", [1, 0x694D8257F6E1B80A, 2**63 - 1, -1, -(2**63)])

@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.etcd.servers import Stubs
 from tests.etcd.services.support import LEASE, keep_alive
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
 
 pytestmark = pytest.mark.system
 

@@ -10,7 +10,8 @@ import os
 import random
 import subprocess
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import grpc
 import pytest
@@ -24,9 +25,6 @@ from tests.etcd.servers import LOGIN_TIMEOUT, Stubs, program, running_etcd
 from tests.etcd.snapshot.databases import keys_of, restored_state, ttls_of
 from tests.formats.samples import run_workload
 from tests.security.pki import create_pki
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 pytestmark = pytest.mark.system
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from anchor.fsm import (
     Compact,
@@ -13,12 +13,8 @@ from anchor.fsm import (
     encode_delete,
     encode_put,
 )
+from anchor.node.node import Node
 from tests.api.stores import NodeStore, running_leader
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.node.node import Node
 
 
 class MemoryNode(NodeStore):

@@ -3,24 +3,19 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.etcd.compatibility.clients import EtcdClient
 from tests.etcd.servers import Stubs, program
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.cluster.processes import Cluster, NodeProcess
 
 pytestmark = pytest.mark.system
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import struct
 from contextlib import ExitStack, closing
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import gevent
 import pytest
@@ -22,19 +23,14 @@ from anchor.etcd.services.watch_events import EventFormat
 from anchor.fsm import KEY_PREFIX
 from anchor.fsm.mvcc import recent_changes
 from anchor.node.watch import fan_out, unsynced
-from anchor.node.watch.fan_out import WatchScope
+from anchor.node.watch.fan_out import WatchFormat, WatchScope
+from anchor.replica.errors import NodeError
 from tests.cluster.processes import running_cluster
 from tests.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, RawClient, frame
 from tests.etcd.servers import Stubs
 from tests.etcd.watch.client import events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from anchor.node.watch.fan_out import WatchFormat
-    from anchor.replica.errors import NodeError
 
 MIB = 1 << 20
 EVERYTHING = WatchScope(KEY_PREFIX, is_prefix=True)

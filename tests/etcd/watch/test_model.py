@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
 
+from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.context import ServiceContext
 from anchor.etcd.services import watch as under_test
 from anchor.etcd.services import watch_events
@@ -16,9 +16,6 @@ from anchor.node.watch import fan_out, unsynced
 from tests.etcd.watch.client import WatchClient, events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
 from tests.support.plugins.seeds import FIRST_SEED
-
-if TYPE_CHECKING:
-    from anchor.etcd import etcd_pb2 as pb
 
 pytestmark = pytest.mark.system
 

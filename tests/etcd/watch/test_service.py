@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tracemalloc
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 import gevent
 import pytest
@@ -27,9 +27,6 @@ from anchor.replica.errors import NoLeader, Stopping
 from tests.etcd.watch.client import ended_by, events_of, open_watch_stream
 from tests.etcd.watch.memory_node import MemoryNode, running_memory_node
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 ALL = b"\0"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import given
@@ -26,11 +25,9 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
+from anchor.raft.entry import Entry
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
-
-if TYPE_CHECKING:
-    from anchor.raft.entry import Entry
 
 pytestmark = pytest.mark.system
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import pytest
 from hypothesis import given
@@ -29,13 +29,11 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
+from anchor.raft.entry import Entry
 from tests.fsm.entries import entry_of
 from tests.fsm.expiry_index import check_expiry_index
 from tests.fsm.separation import check_separated_member
 from tests.fsm.stores import DictStore
-
-if TYPE_CHECKING:
-    from anchor.raft.entry import Entry
 
 pytestmark = pytest.mark.system
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import pytest
 
@@ -19,9 +19,6 @@ from anchor.fsm.apply import idempotency as module
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
 from tests.fsm.driver import Driver
 from tests.fsm.entries import entry_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 
 def test_a_retry_gets_the_cached_result_and_changes_nothing() -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -46,15 +44,12 @@ from anchor.fsm import Command as AnyCommand
 from anchor.fsm.commands import ANY_TOKEN, MAX_SESSIONS, write_from_fields
 from anchor.fsm.encoding import batches, fast_path
 from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
-from anchor.fsm.encoding.commands import decode_renewal, encode_renewal, encode_write
+from anchor.fsm.encoding.commands import WriteOptions, decode_renewal, encode_renewal, encode_write
 from anchor.fsm.encoding.fast_path import read_varint, read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.encoding.support import decode_and_check, read
 from tests.fsm.entries import entry_of, payload, update
 from tests.fsm.mvcc.support import transactions
-
-if TYPE_CHECKING:
-    from anchor.fsm.encoding.commands import WriteOptions
 
 OPERATIONS = st.lists(st.tuples(st.binary(max_size=300), st.none() | st.binary(max_size=300)))
 NUMBERS = st.integers(0, 2**64 - 1)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -40,9 +40,6 @@ from anchor.fsm.queries import HistorySource, catch_up
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.mvcc.support import Member
 from tests.fsm.stores import DictStore
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 def test_revisions_start_when_a_leader_enables_them() -> None:

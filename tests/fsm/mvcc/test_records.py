@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
-from anchor.fsm import MalformedStateError
+from anchor.fsm import Change, MalformedStateError
 from anchor.fsm.mvcc import recent_changes
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.mvcc.records import decode_changes, decode_history_header, encode_changes
-
-if TYPE_CHECKING:
-    from anchor.fsm import Change
 
 CHANGES: list[Change] = [
     (7, b"ka", b"after", None),

@@ -5,13 +5,10 @@ A gRPC message in a DATA frame is mutated as protobuf, and its length prefix is 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import random
 
 from tests.etcd.grpc.raw_client import CONTINUATION, DATA, END_HEADERS, HEADERS, frame
 from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES, mutate_protobuf_field
-
-if TYPE_CHECKING:
-    import random
 
 Frame = tuple[int, int, int, bytes]  # kind, flags, stream, content
 

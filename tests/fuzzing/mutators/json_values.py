@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
+import random
 import re
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    import random
 
 _VALUE = re.compile(
     rb'"(?:[^"\\]|\\.)*+"|-?[0-9][0-9.eE+]*+|true|false|null|\[[^][{}]*+\]|\{[^][{}]*+\}'

@@ -7,16 +7,12 @@ mutated field by field, so that lengths stay valid and the change gets past the 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import random
+from collections.abc import Callable
 
 from tests.fuzzing.mutators.json_values import mutate_json_value
 from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES, mutate_protobuf_field, varint
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
-
-    from tests.fuzzing.target import Target
+from tests.fuzzing.target import Target
 
 MUTATION_COUNTS = [1, 1, 1, 2, 2, 3, 5, 8]
 HEAD_SWAP_PROBABILITY = 0.02

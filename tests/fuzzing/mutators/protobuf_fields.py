@@ -6,12 +6,9 @@ length-delimited field may be bytes, text or a nested message (protobuf.dev, "En
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import random
 
 from tests.fuzzing.mutators.json_values import mutate_json_value
-
-if TYPE_CHECKING:
-    import random
 
 BOUNDARY_VALUES = [0, 1, 2, 0x7F, 0x80, 0xFF, 0x7FFF, 0xFFFF, 2**31 - 1, 2**31, 2**32 - 1, 2**32]
 BOUNDARY_VALUES += [2**62, 2**63 - 1, 2**63, 2**64 - 2, 2**64 - 1]

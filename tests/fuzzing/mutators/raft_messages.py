@@ -7,9 +7,10 @@ matter to the recipient (its term, log indexes and epochs), or to boundary value
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import fields, replace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from anchor.raft import (
     AppendEntries,
@@ -25,15 +26,11 @@ from anchor.raft import (
     RequestVoteResponse,
     SnapshotMetadata,
 )
+from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES
 from tests.raft.harness import configuration
 from tests.raft.messages import append_entries, request_vote, timeout_now
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.fuzzing.mutators.choices import Choices
-    from tests.raft.server import Server
+from tests.raft.server import Server
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ members, transfers leadership and sends a snapshot. The other peer requests are 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from anchor.raft import (
     AppendEntries,
@@ -37,9 +37,6 @@ from anchor.transport import (
 )
 from tests.fuzzing.targets.batches import FORWARDED
 from tests.raft.harness import Cluster, configuration
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 HEADER = codec.header("c1u57e4", "n2", 2**63 + 5, "n1", 7)
 FILES = SnapshotManifest(

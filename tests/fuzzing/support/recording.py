@@ -8,17 +8,14 @@ from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 from unittest import mock
 
 from anchor.transport import codec
 from tests.cluster.processes import Cluster, running_cluster
 from tests.fuzzing.support.recording_node import VARIABLE
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 FLAGS = ("--snapshot-entries", "60", "--election-timeout", "600ms")
 RECORDING_NODE = Path(__file__).with_name("recording_node.py")

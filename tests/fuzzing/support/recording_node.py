@@ -11,17 +11,15 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
 from unittest import mock
 
 # replace this directory, whose modules could shadow others
 sys.path[0] = str(Path(__file__).parents[3])
 
+from collections.abc import Callable
+
 from anchor.__main__ import main
 from anchor.api.server import application as server
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 VARIABLE = "ANCHOR_TEST_RECORDING"
 MAX_MESSAGES_PER_DECODER = 300

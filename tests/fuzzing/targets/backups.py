@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import io
 import tempfile
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import (
     END,
@@ -30,9 +30,6 @@ from anchor.storage import StorageError
 from tests.backup.samples import HEADER
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.batches import machine
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 FOUNDER = InitialMember("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
 UNCHANGED, REPAIRED = b"\0", b"\1"

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 from unittest import mock
 
 from anchor.fsm import (
@@ -29,10 +30,6 @@ from tests.fsm.entries import entry_of, update
 from tests.fsm.stores import DictStore
 from tests.fuzzing.support import recording
 from tests.fuzzing.target import Target, kind_of, require
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 TOKEN = 77
 SESSION = 1 << 20  # opened by the first entry

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import logging
 import traceback
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 from unittest import mock
 
 from gevent import get_hub
@@ -27,10 +28,6 @@ from tests.transport.harness import (
     running_network,
 )
 from tests.transport.incoming.caller import Caller
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 METHODS = {
     "decode_append": channels.APPEND_ENTRIES,

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import ssl
 import tempfile
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from anchor.security import pki_directory
 from anchor.security.admin_hash import read_admin_hash
@@ -36,9 +37,6 @@ from anchor.security.users import (
 from tests.fuzzing.target import Target, kind_of, require
 from tests.security.pki import create_pki, files_in
 from tests.security.support import hello_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 PERMISSIONS = Permissions((prefix_range(b"a/"),), (single_key_range(b"b"),), sees_state=True)
 KEY = b"k" * 32

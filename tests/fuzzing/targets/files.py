@@ -11,9 +11,10 @@ import random
 import re
 import shutil
 import tempfile
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from anchor.raft import EntryKind
 from anchor.storage import CorruptionError
@@ -23,9 +24,6 @@ from tests.fuzzing.support.opener_process import digest_of
 from tests.fuzzing.target import Target, require
 from tests.storage import builders
 from tests.storage.builders import fill
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 DAMAGE_BYTES = 12
 SEEDS = 200

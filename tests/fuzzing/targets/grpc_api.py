@@ -7,9 +7,11 @@ valid at all of these layers, and the server must log no error.
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
+from google.protobuf.message import Message
 from hpack import Decoder, Encoder, HPACKError
 
 from anchor.etcd import etcd_pb2 as pb
@@ -32,12 +34,6 @@ from tests.etcd.grpc.raw_client import (
 from tests.fuzzing.mutators.http2_frames import mutate_frame, parse
 from tests.fuzzing.target import Finding, Target, require
 from tests.fuzzing.targets.requests import exchange
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from google.protobuf.message import Message
 
 INPUTS_PER_SERVER = (
     5000  # the server is restarted after this many inputs, because its state only grows

@@ -9,9 +9,9 @@ from __future__ import annotations
 import socket
 import ssl
 import tempfile
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from anchor.security.credentials import Credentials
 from anchor.transport import TransportOptions
@@ -24,9 +24,6 @@ from tests.fuzzing.targets.calls import TracebackCollector, collecting_traceback
 from tests.security.pki import create_pki, files_in
 from tests.security.support import hello_of
 from tests.transport.harness import running_network
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 TIMEOUT_SECONDS = 10.0
 ALERT = 0x15

@@ -8,8 +8,10 @@ from __future__ import annotations
 import hashlib
 import io
 import struct
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 from anchor.api.http.responses import Problem
 from anchor.api.kv.ndjson import NdjsonReader
@@ -20,10 +22,6 @@ from anchor.etcd.snapshot import bbolt
 from anchor.formats.text import ImportFormatError
 from tests.formats.samples import FILES
 from tests.fuzzing.target import Target, kind_of, require
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 UNCHANGED, REPAIRED = b"\0", b"\1"
 PAGE = 1024

@@ -8,8 +8,9 @@ and no message may crash it.
 from __future__ import annotations
 
 import random
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.raft import (
     AppendEntriesResponse,
@@ -31,10 +32,6 @@ from tests.raft.disk import SimulatedDisk
 from tests.raft.harness import configuration, log_of
 from tests.raft.network import Network
 from tests.raft.server import AppliedState, Server
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 MAX_SENT = 20
 TERMS = [1, 1, 2, 2, 3]  # of the initial log

@@ -7,8 +7,10 @@ response to a node's own call. The ``calls`` target covers valid HTTP/2 with inv
 from __future__ import annotations
 
 import socket
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 from gevent.server import StreamServer
 from hpack import Encoder
@@ -44,10 +46,6 @@ from tests.fuzzing.targets.grpc_api import labels_of_frames
 from tests.http2.messages import with_prefix
 from tests.transport.harness import CLUSTER, incarnation_of, running_network
 from tests.transport.incoming.caller import Caller
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 AS_REQUEST, AS_RESPONSE = b"\0", b"\1"
 TIMEOUT_SECONDS = 5.0

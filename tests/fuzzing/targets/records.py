@@ -7,9 +7,10 @@ input is a byte that selects the parser, followed by the record.
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from anchor.backup.file_format import BackupHeader
 from anchor.fsm import FsmError, StateMachine
@@ -22,9 +23,6 @@ from tests.fsm.stores import DictStore
 from tests.fuzzing.target import Target, kind_of
 from tests.fuzzing.targets.batches import machine
 from tests.storage.builders import configuration, snapshot
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 MANIFEST = SnapshotManifest("c", snapshot(9), (checked_file("000009.sst", 99, "5" * 64),)).encode()
 

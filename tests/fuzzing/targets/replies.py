@@ -11,8 +11,10 @@ import http.client
 import json
 import socket
 import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, NamedTuple
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from anchor.client import sync_io
 from anchor.client.aio import connection as aio
@@ -34,10 +36,6 @@ from anchor.client.sync_io import TimedSocket, run_sync
 from anchor.client.transactions import outcome_of
 from tests.fuzzing.support.http_responses import parse_responses
 from tests.fuzzing.target import Finding, Target, kind_of, require
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 ENDPOINT = "h:1"
 CHUNK_BYTES = 7

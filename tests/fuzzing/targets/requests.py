@@ -9,18 +9,15 @@ from __future__ import annotations
 import socket
 import time
 import zlib
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.api.http.samples import FIELDS, LINES
 from tests.api.server.both_parsers import SAME_ON_BOTH, fast_request, request
 from tests.api.serving import Client, Server, serving
 from tests.fuzzing.support.http_responses import Response, parse_responses
 from tests.fuzzing.target import Target, require
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 TIMEOUT_SECONDS = 20.0
 PAUSE_SECONDS = 0.002

@@ -11,9 +11,11 @@ from __future__ import annotations
 import io
 import json
 import re
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 from unittest import mock
 from urllib.parse import unquote_to_bytes
 
@@ -30,10 +32,6 @@ from tests.api.users import as_plain_node
 from tests.fuzzing.support.http_responses import Response
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from pathlib import Path
 
 CALLERS = ["", "admin", "writer", "nobody"]
 MAX_CHUNKS = 1000

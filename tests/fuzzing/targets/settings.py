@@ -7,9 +7,9 @@ line), and a configuration file.
 from __future__ import annotations
 
 import tempfile
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from anchor.cli.commands.access.secure import SECURE_OPTIONS
 from anchor.cli.commands.backups.recover import MEMBERS_OPTION
@@ -23,15 +23,10 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.parse.subcommands import SUBCOMMANDS
 from anchor.cli.serve import settings_file
+from anchor.cli.serve.settings_file import Setting
 from anchor.conventions.text import printable
-from anchor.settings import split_address
+from anchor.settings import Settings, split_address
 from tests.fuzzing.target import Target, kind_of, require
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from anchor.cli.serve.settings_file import Setting
-    from anchor.settings import Settings
 
 OPTIONS = [
     *NODE_OPTIONS,

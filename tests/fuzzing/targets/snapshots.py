@@ -10,10 +10,10 @@ import json
 import random
 import shutil
 import tempfile
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import astuple
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from anchor.raft import HardState
 from anchor.storage.snapshot_manifest import _checksum, describe_file
@@ -23,9 +23,6 @@ from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.files import DAMAGE_BYTES, SEEDS, DamagedDirectories, Original
 from tests.storage import builders
 from tests.storage.builders import fill
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 class DamagedSnapshots(DamagedDirectories):

@@ -9,8 +9,9 @@ hold, and the members must converge.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.raft import (
     AppendEntriesResponse,
@@ -24,13 +25,8 @@ from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.mutators.raft_messages import FaultyPeer
 from tests.fuzzing.target import Target
 from tests.raft.invariants import Checker
+from tests.raft.server import Server
 from tests.raft.simulation import IDS, Simulation
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
-
-    from tests.raft.server import Server
 
 NON_MEMBER = "stranger"
 MESSAGE_BYTES = 60

@@ -5,8 +5,9 @@ An input is a byte that selects the decoder, followed by the message.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.node.membership.removal_check import parse_report
 from anchor.raft import Message
@@ -26,10 +27,6 @@ from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target, kind_of
 from tests.fuzzing.targets import batches
 from tests.fuzzing.targets.member import Scenario
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 DECODERS = sorted(name for name in dir(codec) if name.startswith("decode_"))
 

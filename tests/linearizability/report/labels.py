@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from tests.linearizability.history import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
 
 
 def describe_request(operation: Operation) -> str:

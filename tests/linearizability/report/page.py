@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from html import escape
-from typing import TYPE_CHECKING
 
+from tests.linearizability.checker import Violation
 from tests.linearizability.report.svg import render_svg
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.linearizability.checker import Violation
 
 STYLE = """
 :root {

@@ -6,18 +6,15 @@ scale, two 1 ms writes a second apart would be two dots.
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from html import escape
 from itertools import pairwise
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from tests.linearizability.checker import Violation
+from tests.linearizability.history import Operation
 from tests.linearizability.report.labels import describe_request, describe_result
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from tests.linearizability.checker import Violation
-    from tests.linearizability.history import Operation
 
 # All in pixels.
 CHARACTER_WIDTH = 8  # width of one character in the page's font

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from anchor.fsm import (
     LIMITS_GRACE_SUFFIX,
@@ -15,14 +15,12 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.node.diskspace.compactor import StateCompactor
+from anchor.node.diskspace.monitor import DiskSpaceMonitor
 from anchor.node.diskspace.reclaim import CHECK_SECONDS, SpaceReclaimer
 from anchor.raft import Entry, EntryKind
+from anchor.storage import DataDirectory
+from anchor.storage.state.blobs import GarbagePolicy
 from tests.node.snapshots.harness import Member
-
-if TYPE_CHECKING:
-    from anchor.node.diskspace.monitor import DiskSpaceMonitor
-    from anchor.storage import DataDirectory
-    from anchor.storage.state.blobs import GarbagePolicy
 
 VALUE_BYTES = 128 << 10
 KEYS = 16

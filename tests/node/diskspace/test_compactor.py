@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
+from anchor.fsm import StateMachine
 from anchor.node.diskspace.compactor import HISTORY_THRESHOLD_BYTES, PAUSE_SECONDS, StateCompactor
-from anchor.node.snapshots.snapshots import MAX_REST_SECONDS
+from anchor.node.diskspace.monitor import DiskSpaceMonitor
+from anchor.node.snapshots.snapshots import MAX_REST_SECONDS, SnapshotManager
+from anchor.storage import DataDirectory
 from anchor.storage.rocks import ORDINARY
-
-if TYPE_CHECKING:
-    from anchor.fsm import StateMachine
-    from anchor.node.diskspace.monitor import DiskSpaceMonitor
-    from anchor.node.snapshots.snapshots import SnapshotManager
-    from anchor.storage import DataDirectory
 
 
 class FakeDisk:

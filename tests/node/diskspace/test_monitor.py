@@ -6,7 +6,7 @@ from bisect import bisect
 from collections import deque
 from itertools import combinations_with_replacement, count
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import gevent
 import pytest
@@ -22,10 +22,8 @@ from anchor.node.diskspace.monitor import (
 from anchor.node.events import Events
 from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, QuotaExceeded
+from anchor.storage import DataDirectory
 from anchor.storage.disk_space import Inodes
-
-if TYPE_CHECKING:
-    from anchor.storage import DataDirectory
 
 MIB = 1 << 20
 PUT, DELETE = encode_put(b"k", b"v"), encode_delete(b"k")

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import gevent
 import pytest
@@ -28,10 +29,6 @@ from anchor.storage.rocks import MIN_MERGED_TABLES
 from anchor.storage.state import blobs
 from tests.node.diskspace.reclaiming import DATA_BYTES, KEYS, VALUE_BYTES, Node
 from tests.storage.builders import opened, with_protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 @pytest.fixture

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import gevent
 
@@ -24,10 +24,6 @@ from anchor.transport import (
     Unreachable,
 )
 from tests.replica.replicas import IDS, World
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
 
 NEW = Identification("n4", 44, "", "host:4", "host:14", "", newest_protocol=NEWEST_PROTOCOL)
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import gevent
 import pytest
@@ -16,7 +17,7 @@ from anchor.node.events import Events
 from anchor.node.membership import addresses
 from anchor.node.membership.addresses import AddressOverrides
 from anchor.node.membership.membership import Membership
-from anchor.raft import Member
+from anchor.raft import Configuration, Member
 from anchor.replica.errors import MembershipError
 from anchor.transport import (
     AdminRequest,
@@ -27,11 +28,6 @@ from anchor.transport import (
     requests,
 )
 from tests.replica.replicas import IDS, World
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from anchor.raft import Configuration
 
 INCARNATIONS = {"n1": 11, "n2": 22, "n3": 33}
 

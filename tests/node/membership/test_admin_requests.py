@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import time
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
 
 from anchor.node.membership.joint_change import matches_targets
 from anchor.node.membership.leader_transfer import POLL_SECONDS
+from anchor.node.membership.membership import Membership
 from anchor.node.membership.promotion import promote
-from anchor.raft import FreeSpace, Member, Role
+from anchor.raft import Configuration, FreeSpace, Member, Role
 from anchor.replica.errors import MembershipError, NoLeader, RequestTimeout
+from anchor.replica.replica import Replica
 from anchor.transport import (
     AdminRequest,
     Identification,
@@ -31,11 +32,6 @@ from tests.node.membership.harness import (
     soon,
 )
 from tests.replica.replicas import IDS, World
-
-if TYPE_CHECKING:
-    from anchor.node.membership.membership import Membership
-    from anchor.raft import Configuration
-    from anchor.replica.replica import Replica
 
 ALL_TARGETS = [TargetMember(i, f"{i}:1") for i in IDS]
 N4 = TargetMember("n4", "host:4")

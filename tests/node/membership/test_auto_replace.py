@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
 
 from anchor.node.membership.auto_replace import required_index
+from anchor.node.membership.membership import Membership
 from anchor.raft import Member
 from anchor.transport import Identification, JoinRequest, JoinResponse, Unreachable
 from tests.node.membership.harness import membership_of, run_during
 from tests.replica.replicas import IDS, World, put
-
-if TYPE_CHECKING:
-    from anchor.node.membership.membership import Membership
 
 DISKS = {"n1": 11, "n2": 22, "n3": 33}
 NEW_DISK = 34

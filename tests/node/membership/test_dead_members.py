@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import gevent
 import pytest
 
 from anchor.conventions.units import format_duration
+from anchor.node.dependencies import NodeDependencies
 from anchor.node.events import Events
 from anchor.node.membership.dead_members import (
     MIN_STABLE_SECONDS,
@@ -18,14 +19,11 @@ from anchor.node.membership.dead_members import (
     no_member_ever_left,
 )
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
+from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
 from tests.node.membership.harness import membership_of, run_during
 from tests.replica.replicas import IDS, World
 from tests.storage.log.memory_log import MemoryLog
-
-if TYPE_CHECKING:
-    from anchor.node.dependencies import NodeDependencies
-    from anchor.storage import DataDirectory
 
 DEAD_SECONDS = 600.0
 POLL_SECONDS = 10.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
@@ -30,9 +30,6 @@ from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
 from tests.storage.log.memory_log import MemoryLog
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def node(name: str, *view: str, cluster: str = "", incarnation: int = 1) -> Identification:

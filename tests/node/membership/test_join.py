@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import gevent
+import pytest
 
-from anchor.node.dependencies import JoinOptions
+from anchor.node.dependencies import JoinOptions, NodeDependencies
 from anchor.node.events import Events
 from anchor.node.membership import join
 from anchor.node.membership.join import Joiner
 from anchor.raft import Member
 from anchor.transport import JoinRequest, JoinResponse, Unreachable
-
-if TYPE_CHECKING:
-    import pytest
-
-    from anchor.node.dependencies import NodeDependencies
 
 OBSTACLE = "the disk of n3 is lost, and n1 cannot be reached"
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
 
@@ -17,11 +17,8 @@ from anchor.node.membership.protocol_version import (
 )
 from anchor.raft import Configuration, FreeSpace, Member
 from anchor.replica.errors import MembershipError
-from anchor.transport import Identification, Unreachable
+from anchor.transport import Identification, Transport, Unreachable
 from tests.replica.replicas import World, put
-
-if TYPE_CHECKING:
-    from anchor.transport import Transport
 
 
 class FakeTransport:

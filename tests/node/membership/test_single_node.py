@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import gevent
 import pytest
@@ -22,10 +24,6 @@ from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Opti
 from anchor.storage import DataDirectory
 from anchor.transport import Claim, Identification
 from tests.storage.log.memory_log import MemoryLog
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 OTHER_CLUSTER = "c0ffee"
 LOST_INCARNATION = 99  # the incarnation of the previous disk

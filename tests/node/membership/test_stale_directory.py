@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
@@ -25,10 +26,6 @@ from anchor.storage import DataDirectory, StorageError
 from anchor.transport import Identification, Unreachable
 from tests.storage.builders import entries
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 TERM, LAST_INDEX = 3, 10
 

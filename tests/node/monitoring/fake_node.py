@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from anchor.backup.scheduled.failures import BackupFailures
 from anchor.backup.scheduled.host import BackupOptions
@@ -13,13 +14,9 @@ from anchor.node.machine import NodeMachine
 from anchor.node.monitoring.health import Check, run_checks
 from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
+from anchor.raft import Configuration
 from anchor.storage.log.rocks_log import LogSizes
 from tests.replica.replicas import DictStore, World
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from anchor.raft import Configuration
 
 
 class FakeNode:

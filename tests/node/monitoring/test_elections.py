@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
 
 from anchor.node.events import Events
 from anchor.node.monitoring.elections import ElectionTracker
 from anchor.raft import Role
-
-if TYPE_CHECKING:
-    from anchor.replica.replica import Replica
+from anchor.replica.replica import Replica
 
 
 class Member:

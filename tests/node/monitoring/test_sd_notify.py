@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import gevent
+import pytest
 
 from anchor.node import sd_notify
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
 from anchor.node.sd_notify import notify_until_stopped
-
-if TYPE_CHECKING:
-    import pytest
 
 VOTER = Check("membership", True, "this node is a voter")
 LEARNER = Check("membership", False, "this node is a learner")

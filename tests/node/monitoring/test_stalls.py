@@ -6,8 +6,8 @@ import gc
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from itertools import count
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
@@ -17,9 +17,6 @@ from anchor.node.monitoring import stalls
 from anchor.node.monitoring.stalls import RecentMaximum, StallMonitor
 from tests.node.monitoring.fake_node import FakeNode
 from tests.support.clock import Clock
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @pytest.fixture

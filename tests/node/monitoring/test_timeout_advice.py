@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
 
 from anchor.node.events import Events
 from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
-from anchor.raft import Configuration, Member
-
-if TYPE_CHECKING:
-    from anchor.raft import Raft
-    from anchor.transport import Transport
+from anchor.raft import Configuration, Member, Raft
+from anchor.transport import Transport
 
 
 class Cluster:

@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from anchor.event_loop.permanent import notify
-from anchor.node.requests.completions import CompletionQueue
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.node.requests.completions import Completion
+from anchor.node.requests.completions import Completion, CompletionQueue
 
 
 def call_back(completions: list[Completion]) -> int:

@@ -64,7 +64,7 @@ def test_a_read_is_not_looked_up(node):
 @pytest.mark.parametrize(
     "command",
     [
-        fsm.WriteKey(b"k", None),
+        fsm.Write(b"k", None),
         Transaction((), (Put(b"a", b""),), (Transaction((), (DeleteRange(b"k"),)),)),
         fsm.CloseSession(1),
         fsm.KeepAlive(1),

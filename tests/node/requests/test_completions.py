@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import gevent
 import pytest
 
@@ -12,13 +10,11 @@ from anchor.node.requests.completions import (
     BYTES_PER_COMPLETION,
     CHUNK_SIZE,
     MAX_ITERATION_SECONDS,
+    Completion,
     PendingRequest,
 )
 from anchor.node.requests.request import WriteKey
 from tests.node.requests.callbacks import call_back, completion_queue
-
-if TYPE_CHECKING:
-    from anchor.node.requests.completions import Completion
 
 REQUEST = WriteKey(b"", None, 1.0)
 

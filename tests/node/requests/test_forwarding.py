@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from anchor.fsm import (
     CloseSession,
+    Command,
     KeepAlive,
     OpenSession,
     encode_batch,
@@ -15,16 +17,10 @@ from anchor.fsm import (
     encode_put,
 )
 from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, Forwarding
+from anchor.replica.replica import Replica
 from anchor.replica.writes import PendingBatch
-from anchor.transport import ForwardRequest, ForwardResponse, TransportError
+from anchor.transport import ForwardRequest, ForwardResponse, Transport, TransportError
 from tests.replica.replicas import World
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from anchor.fsm import Command
-    from anchor.replica.replica import Replica
-    from anchor.transport import Transport
 
 
 class Leader:

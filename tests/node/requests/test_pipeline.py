@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import gc
 import weakref
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import gevent
 import pytest
@@ -13,8 +14,9 @@ from gevent.exceptions import BlockingSwitchOutError
 from anchor.conventions.protocols import HISTORY_PROTOCOL
 from anchor.fsm import Compact, Result, encode_command, encode_delete, encode_put
 from anchor.node.consistency import Consistency
+from anchor.node.node import Node
 from anchor.node.requests import pipeline
-from anchor.node.requests.request import Read, Txn, WriteAll, WriteKey, execute, wait_for
+from anchor.node.requests.request import Read, Request, Txn, WriteAll, WriteKey, execute, wait_for
 from anchor.replica.errors import (
     PermissionsChanged,
     QuotaExceeded,
@@ -25,13 +27,6 @@ from anchor.replica.errors import (
 )
 from tests.etcd.nodes import running_node
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from anchor.node.node import Node
-    from anchor.node.requests.request import Request
 
 TIMEOUT = 60.0
 PUT = encode_put(b"k", b"v")

@@ -7,14 +7,11 @@ from __future__ import annotations
 
 import heapq
 import random
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import pytest
 
 from anchor.node.requests.group_commit import QUIET_SECONDS, GroupCommitPolicy
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 ROUND_SECONDS = 0.002
 

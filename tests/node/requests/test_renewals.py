@@ -5,26 +5,22 @@ from __future__ import annotations
 import math
 from functools import partial
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import gevent
 import pytest
 from gevent.event import AsyncResult
 
 from anchor.event_loop.request_trace import current_requester
-from anchor.fsm import KeepAlive, OpenSession, SessionResult, encode_command
+from anchor.fsm import Command, KeepAlive, OpenSession, SessionResult, encode_command
 from anchor.node.requests import renewal_policy, renewals
 from anchor.node.requests.completions import PendingRequest
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.requests.request import WriteKey
 from anchor.replica.errors import CommitUnknown
-from anchor.transport import ForwardRequest, TransportError
+from anchor.transport import ForwardRequest, Transport, TransportError
 from tests.node.requests.callbacks import completion_queue
 from tests.replica.replicas import World, submit
-
-if TYPE_CHECKING:
-    from anchor.fsm import Command
-    from anchor.transport import Transport
 
 TTL_MS = 8000
 SESSION, TOKEN = 7, 1

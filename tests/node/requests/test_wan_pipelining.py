@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
 from gevent.event import Event
@@ -18,11 +18,9 @@ from anchor.node.requests.wan_pipelining import (
 )
 from anchor.raft import Configuration, Member
 from anchor.replica.batch_policy import ImmediatePolicy
+from anchor.replica.replica import Replica
 from anchor.replica.writes import MAX_ROUND_BYTES
-
-if TYPE_CHECKING:
-    from anchor.replica.replica import Replica
-    from anchor.transport import Transport
+from anchor.transport import Transport
 
 
 class Site:

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from collections.abc import Callable
+from typing import cast
 
 import gevent
 
+from anchor.fsm import StateMachine
 from anchor.node.events import Events
 from anchor.node.snapshots.snapshots import SnapshotManager, Thresholds
+from anchor.raft import Raft
+from anchor.storage import DataDirectory, StorageError
 from tests.storage.builders import configuration
 from tests.storage.snapshots.support import grow
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.fsm import StateMachine
-    from anchor.raft import Raft
-    from anchor.storage import DataDirectory, StorageError
 
 
 class FakeRaft:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import gevent
 import gevent.event
@@ -12,14 +13,9 @@ import pytest
 from anchor.backup.file_format import BackupReader
 from anchor.node.reads.downloads import MAX_BACKUPS, Downloads
 from anchor.replica.errors import NoLeader, Overloaded, Stopping
+from anchor.storage import DataDirectory
 from tests.storage.builders import opened
 from tests.storage.snapshots.support import grow
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from anchor.storage import DataDirectory
 
 
 @contextmanager

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.node.snapshots.receiving import IncomingSnapshot
 from tests.storage.builders import as_after_a_crash, opened
 from tests.storage.old_formats import bootstrap, each_protocol, stored_format
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.costly

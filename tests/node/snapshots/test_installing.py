@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from anchor.raft import Ready
 from anchor.replica.errors import CommitUnknown
 from tests.replica.replicas import Client, DictStore, World, put
-
-if TYPE_CHECKING:
-    from anchor.raft import Ready
 
 
 class Node:

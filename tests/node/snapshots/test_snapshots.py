@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 import shutil
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from pathlib import Path
 
 import gevent
 import pytest
@@ -20,10 +21,6 @@ from tests.storage.builders import opened
 from tests.storage.snapshots.support import copy_snapshot as copied
 from tests.storage.snapshots.support import grow
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 @pytest.fixture

@@ -8,8 +8,10 @@ from __future__ import annotations
 import os
 import threading
 import time
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, cast
+from pathlib import Path
+from typing import cast
 
 import gevent
 import pytest
@@ -23,10 +25,11 @@ from anchor.node.snapshots.sending import (
     BUSY_PAUSE_FACTOR,
     MAX_BUSY_PAUSE_SECONDS,
     RateLimiter,
+    SenderHost,
     SnapshotSender,
 )
 from anchor.node.snapshots.snapshots import SnapshotManager, Thresholds
-from anchor.raft import HardState, InstallSnapshot, Role
+from anchor.raft import HardState, InstallSnapshot, Raft, Role
 from anchor.storage import (
     DataDirectory,
     DiskFullError,
@@ -41,19 +44,12 @@ from anchor.transport import (
     SnapshotPosition,
     SnapshotRejected,
     SnapshotSource,
+    Transport,
     Unreachable,
 )
 from tests.storage.builders import configuration, opened
 from tests.storage.snapshots.support import CrashRecorder, grow, join
 from tests.support.waiting import run_until
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from anchor.node.snapshots.sending import SenderHost
-    from anchor.raft import Raft
-    from anchor.transport import Transport
 
 CHUNK_BYTES = 4000
 

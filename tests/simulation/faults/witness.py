@@ -2,28 +2,29 @@
 
 from __future__ import annotations
 
+import random
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
-from anchor.raft import RejectedError, WitnessRecord
+from anchor.raft import RejectedError, Witness, WitnessRecord
 from tests.simulation.faults.admin import RETRY_INTERVAL_MS, ChangeMembers
 from tests.simulation.faults.basic import Fault
 from tests.simulation.faults.lost_disk import replace_disk
+from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.identity import OTHER_CLUSTER_ID
 from tests.simulation.world.network import RESET_MS
-from tests.simulation.world.witness import FIRST_LOCATION, HEALTHY_WITNESS, can_detect
-
-if TYPE_CHECKING:
-    import random
-    from collections import Counter
-
-    from anchor.raft import Witness
-    from tests.simulation.world.cluster import Cluster
-    from tests.simulation.world.node import Node
-    from tests.simulation.world.witness import Stored, WitnessConditions
+from tests.simulation.world.node import Node
+from tests.simulation.world.witness import (
+    FIRST_LOCATION,
+    HEALTHY_WITNESS,
+    Stored,
+    WitnessConditions,
+    can_detect,
+)
 
 OTHER_LOCATION = "/other"
 

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from tests.simulation.plan import Plan
 from tests.simulation.report.shrinking import Reduction, Shrinker, failure_of
 from tests.simulation.report.svg import render_svg
 from tests.simulation.report.text import render_text
 from tests.simulation.report.timeline import timeline_of
-from tests.simulation.simulation import Simulation
-
-if TYPE_CHECKING:
-    from tests.simulation.plan import Plan
-    from tests.simulation.simulation import SimulationFailed
+from tests.simulation.simulation import Simulation, SimulationFailed
 
 DIAGRAM_DIRECTORY = Path(".cache/simulation")
 

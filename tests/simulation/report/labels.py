@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
+    Entry,
     EntryKind,
     FreeSpace,
     InstallSnapshot,
@@ -15,11 +16,6 @@ from anchor.raft import (
     RequestVote,
     RequestVoteResponse,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from anchor.raft import Entry
 
 MAX_LINE_LENGTH = 80
 

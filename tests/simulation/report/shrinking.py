@@ -5,16 +5,12 @@ Every :class:`Reduction` corresponds to command-line options, so the result can 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
+from tests.simulation.plan import Plan
 from tests.simulation.simulation import Simulation, SimulationFailed
 from tests.simulation.world.network import RELIABLE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.simulation.plan import Plan
 
 MAX_RUNS = 120
 

@@ -7,15 +7,17 @@ requests.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from html import escape
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
     InstallSnapshot,
     InstallSnapshotResponse,
+    Message,
     RequestVote,
     RequestVoteResponse,
     TimeoutNow,
@@ -31,14 +33,8 @@ from tests.simulation.report.svg_layout import (
     end_of,
     instants_of,
 )
-from tests.simulation.report.timeline import NodeState
+from tests.simulation.report.timeline import Annotation, Arrow, NodeState, Timeline
 from tests.simulation.world.trace import EventKind
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.raft import Message
-    from tests.simulation.report.timeline import Annotation, Arrow, Timeline
 
 # All in pixels.
 MARGIN = 80  # for the time labels

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Iterable, Iterator
 from math import inf, log2
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from tests.linearizability import Operation
-    from tests.simulation.report.timeline import Timeline
+from tests.linearizability import Operation
+from tests.simulation.report.timeline import Timeline
 
 TOP = 76  # space for the node names
 ROW = 15

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar
+from pathlib import Path
+from typing import ClassVar
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -19,12 +21,7 @@ from tests.simulation.report.text import render_text
 from tests.simulation.report.timeline import timeline_of
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.simulation import Simulation
-
-if TYPE_CHECKING:
-    import random
-    from pathlib import Path
-
-    from tests.simulation.world.cluster import Cluster
+from tests.simulation.world.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)

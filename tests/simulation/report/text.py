@@ -13,18 +13,14 @@ Each column is a node: ``┃`` leader, ``│`` follower, ``┊`` candidate, ``�
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from math import inf
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from tests.linearizability.report.labels import describe_request, describe_result
 from tests.simulation.report.labels import shorten
-from tests.simulation.report.timeline import NodeState
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from tests.simulation.report.timeline import Arrow, Timeline
+from tests.simulation.report.timeline import Arrow, NodeState, Timeline
 
 COLUMN_WIDTH = 7
 LATE_MS = 100.0  # a slower message gets a second line at its arrival time

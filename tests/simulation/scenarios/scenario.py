@@ -22,13 +22,14 @@ every scenario::
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import permutations
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from anchor.raft import RequestVote, Role
-from tests.linearizability import Kind
+from anchor.raft import Configuration, RequestVote, Role
+from tests.linearizability import Kind, Operation
 from tests.raft.invariants import require
 from tests.simulation.plan import Plan
 from tests.simulation.report.explain import render_diagrams
@@ -37,17 +38,10 @@ from tests.simulation.report.timeline import timeline_of
 from tests.simulation.simulation import Simulation, SimulationFailed
 from tests.simulation.workloads.kv_client import Client
 from tests.simulation.workloads.requests import Deduplication, KeyRequest
-from tests.simulation.workloads.watches import Watcher
+from tests.simulation.workloads.watches import Watcher, WatchStream
 from tests.simulation.world.cluster import make_rng
+from tests.simulation.world.node import Node
 from tests.simulation.world.trace import EventKind
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from anchor.raft import Configuration
-    from tests.linearizability import Operation
-    from tests.simulation.workloads.watches import WatchStream
-    from tests.simulation.world.node import Node
 
 CAMPAIGN_INTERVAL_MS = 100.0
 MAX_STEPS = 150  # in a diagram

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from anchor.node.membership.auto_replace import other_voters, required_index, voters_behind
 from tests.simulation.faults.lost_disk import propose_replacement, replace_disk
 from tests.simulation.plan import Plan
 from tests.simulation.scenarios.scenario import Scenario, scripted
+from tests.simulation.world.node import Node
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 

@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 from statistics import quantiles
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.node.membership.auto_replace import required_index
 from anchor.raft import FreeSpace
-from tests.linearizability import Outcome
+from tests.linearizability import Operation, Outcome
 from tests.simulation.faults.lost_disk import replace_disk
 from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
-from tests.simulation.world.node import LATENCY_KNOWN_MS
+from tests.simulation.world.node import LATENCY_KNOWN_MS, Node
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.linearizability import Operation
-    from tests.simulation.world.node import Node
 
 pytestmark = pytest.mark.parametrize("seed", range(scaled(3)))
 

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from anchor.fsm.encoding.batches import decode_batch
 from anchor.raft import EntryKind
 from tests.linearizability import Outcome
-from tests.simulation.scenarios.scenario import scripted
+from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
 from tests.simulation.workloads.requests import Deduplication
+from tests.simulation.world.node import Node
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.simulation.scenarios.scenario import Scenario, ScriptedClient
-    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 

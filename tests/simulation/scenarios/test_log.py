@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from tests.linearizability import Outcome
-from tests.simulation.scenarios.scenario import scripted
+from tests.simulation.scenarios.scenario import Scenario, scripted
 from tests.simulation.world.disk import WRITES_PER_FLUSH
+from tests.simulation.world.node import Node
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.simulation.scenarios.scenario import Scenario
-    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 

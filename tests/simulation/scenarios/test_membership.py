@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -11,11 +10,8 @@ from anchor.node.membership.single_node import LISTEN_SECONDS
 from anchor.raft import Configuration, Member, NotReady
 from tests.simulation.faults.admin import ChangeMembers, Join, with_learners
 from tests.simulation.faults.lost_disk import propose_replacement
-from tests.simulation.scenarios.scenario import scripted
+from tests.simulation.scenarios.scenario import Scenario, scripted
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.simulation.scenarios.scenario import Scenario
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 

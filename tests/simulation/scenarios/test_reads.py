@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from tests.simulation.scenarios.scenario import scripted
+from tests.simulation.world.node import Node
 from tests.support.scale import scaled
-
-if TYPE_CHECKING:
-    from tests.simulation.world.node import Node
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))
 

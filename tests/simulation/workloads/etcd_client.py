@@ -6,38 +6,35 @@ between the two. Every range response must equal the model's state at its revisi
 
 from __future__ import annotations
 
+import random
 from bisect import bisect_left
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
+from anchor.fsm import KeyValue
 from anchor.replica.errors import CommitUnknown, Overloaded
+from anchor.replica.writes import Pending
+from tests.fsm.model import Model
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
+from tests.simulation.plan import Plan
 from tests.simulation.workloads.kv_client import Client
 from tests.simulation.workloads.requests import (
+    Caller,
     Deduplication,
     KeyRequest,
     Part,
     PendingRequest,
     TransactionRequest,
 )
+from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.etcd_store import call_service
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Iterable, Sequence
-
-    from anchor.fsm import KeyValue
-    from anchor.replica.writes import Pending
-    from tests.fsm.model import Model
-    from tests.simulation.plan import Plan
-    from tests.simulation.workloads.requests import Caller
-    from tests.simulation.world.cluster import Cluster
-    from tests.simulation.world.node import Node
+from tests.simulation.world.node import Node
 
 FIRST_KEY, END = b"k", b"l"  # the range that contains all client keys
 RANGE_RATIO = 0.3  # fraction of reads that cover all keys

@@ -6,12 +6,15 @@ Parsing and response encoding use the real API code wherever that does not block
 from __future__ import annotations
 
 import json
+import random
+from collections.abc import Callable
 from functools import partial
 from http.client import HTTPMessage
-from typing import TYPE_CHECKING, cast
+from typing import cast
 from urllib.parse import parse_qs
 
 from anchor.api.http.responses import Problem, json_response, not_found, ok
+from anchor.api.http.responses import Response as ApiAnswer
 from anchor.api.http.revision_header import revision_header
 from anchor.api.http.target import parse_duration, parse_key
 from anchor.api.kv import listing
@@ -20,11 +23,14 @@ from anchor.api.kv.transactions import operation_results
 from anchor.api.kv.watch_format import value_fields
 from anchor.api.limits import Limits
 from anchor.api.sessions import SessionId, parse_session_id
-from anchor.client.http.connections import ConnectionBroken, Response
+from anchor.client.http.connections import ConnectionBroken, Request, Response
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
     CloseSession,
+    Expiry,
     KeepAlive,
+    KeyValue,
+    ListQuery,
     OpenSession,
     Result,
     SessionResult,
@@ -39,20 +45,12 @@ from anchor.fsm import (
 from anchor.node.consistency import Consistency
 from anchor.node.reads.listing import KeyPage, ReadPosition, page_of
 from anchor.node.reads.session_keys import SessionKeys
+from anchor.node.store import Store
 from anchor.replica.errors import Compacted, NodeError, NoLeader
 from tests.raft.invariants import require
 from tests.simulation.workloads.http_stream import read_queue, state_of
 from tests.simulation.world.etcd_store import StoredView, machine_store
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
-
-    from anchor.api.http.responses import Response as ApiAnswer
-    from anchor.client.http.connections import Request
-    from anchor.fsm import Expiry, KeyValue, ListQuery
-    from anchor.node.store import Store
-    from tests.simulation.world.node import Node
+from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0
 POLL_MS = 30.0

@@ -6,26 +6,26 @@ decided by the real client code.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import random
+from collections.abc import Awaitable, Callable
 
 from anchor.client.clock import clock
 from anchor.client.errors import Refused
-from anchor.client.http.connections import ConnectionBroken, ExchangeError, NotSent, Response
+from anchor.client.http.connections import (
+    ConnectionBroken,
+    ExchangeError,
+    NotSent,
+    Request,
+    Response,
+)
 from anchor.client.http.pool import SILENCE_SECONDS
 from anchor.client.http.responses import UPGRADING
 from tests.simulation.workloads.http_handler import RequestHandler
 from tests.simulation.workloads.http_stream import TurnStream
-from tests.simulation.workloads.process import Signal
+from tests.simulation.workloads.process import Process, Signal
+from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.network import LOCAL_LATENCY_MS
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Awaitable, Callable
-
-    from anchor.client.http.connections import Request
-    from tests.simulation.workloads.process import Process
-    from tests.simulation.world.cluster import Cluster
-    from tests.simulation.world.node import Node
+from tests.simulation.world.node import Node
 
 LOSS_PROBABILITY = 0.02  # for each request and each response
 DELAY_PROBABILITY = 0.03

@@ -7,13 +7,15 @@ other nodes too, until it gets a response. A plain write without a response is r
 
 from __future__ import annotations
 
+import random
+from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING
 
 from anchor.fsm import OpenSession, Result, SessionResult, Status, encode_command
 from anchor.replica.errors import CommitUnknown, NodeError
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
+from tests.simulation.plan import Plan
 from tests.simulation.workloads.requests import (
     Caller,
     Deduplication,
@@ -24,15 +26,9 @@ from tests.simulation.workloads.requests import (
     TransactionRequest,
     build_transaction,
 )
+from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.network import LOCAL_LATENCY_MS
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
-
-    from tests.simulation.plan import Plan
-    from tests.simulation.world.cluster import Cluster
-    from tests.simulation.world.node import Node
+from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0  # server side
 CLIENT_TIMEOUTS_MS = (400.0, 1500.0, 4000.0)  # some clients retry before the node times out

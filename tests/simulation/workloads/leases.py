@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import random
+from collections.abc import Callable
+from typing import Any
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.service import EtcdService
 from tests.raft.invariants import require
+from tests.simulation.plan import Plan
 from tests.simulation.workloads.ttl import SECOND_MS, TtlHolder
+from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.etcd_store import call_service
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable
-
-    from anchor.etcd.service import EtcdService
-    from tests.simulation.plan import Plan
-    from tests.simulation.world.cluster import Cluster
-    from tests.simulation.world.node import Node
+from tests.simulation.world.node import Node
 
 
 class LeaseHolder(TtlHolder):

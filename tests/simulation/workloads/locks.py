@@ -12,7 +12,8 @@ they hold the lock, and only the fencing token distinguishes them.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+import random
+from typing import cast
 
 from anchor.client.clock import clock
 from anchor.client.core.lock_protocol import GRACE_FRACTION, SAFE_FRACTION, LockProtocol
@@ -20,18 +21,13 @@ from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller
 from anchor.client.errors import ClientError, Locked
 from anchor.client.http.endpoints import Endpoints
+from anchor.client.http.pool import ConnectionPool
 from tests.raft.invariants import require
-from tests.simulation.plan import DRIFT
+from tests.simulation.plan import DRIFT, Plan
+from tests.simulation.reference import Reference
 from tests.simulation.workloads.http_transport import SimulatedConnections
 from tests.simulation.workloads.process import Process, Signal
-
-if TYPE_CHECKING:
-    import random
-
-    from anchor.client.http.pool import ConnectionPool
-    from tests.simulation.plan import Plan
-    from tests.simulation.reference import Reference
-    from tests.simulation.world.cluster import Cluster
+from tests.simulation.world.cluster import Cluster
 
 LOCK_NAME = b"l"
 CALL_TIMEOUT_SECONDS = 3.0

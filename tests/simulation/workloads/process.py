@@ -7,18 +7,15 @@ simulated here, and the process can be paused or killed at any wait.
 from __future__ import annotations
 
 import types
+from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, TypeAlias, TypeVar
 
 from anchor.client import clock as client_clock
 from tests.simulation.world.machine import Machine
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Generator, Iterator
-
-    from tests.simulation.world.scheduler import Scheduler
-    from tests.simulation.world.trace import ProcessEvent, Trace
+from tests.simulation.world.scheduler import Scheduler
+from tests.simulation.world.trace import ProcessEvent, Trace
 
 T = TypeVar("T")
 

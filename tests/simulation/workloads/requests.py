@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import random
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import TYPE_CHECKING, ClassVar, NamedTuple, TypeAlias, cast
+from typing import ClassVar, NamedTuple, TypeAlias, cast
 
 from anchor.api.http.responses import Problem
 from anchor.api.kv.transactions import operation_results
@@ -31,16 +33,11 @@ from anchor.fsm import (
 )
 from anchor.fsm.encoding.commands import encode_write
 from anchor.node.consistency import Consistency
+from anchor.replica.writes import Pending
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
 from tests.simulation.world.etcd_store import machine_store
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Mapping, Sequence
-
-    from anchor.replica.writes import Pending
-    from tests.simulation.world.node import Node
+from tests.simulation.world.node import Node
 
 
 class Deduplication(Enum):

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable, Sequence
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
-from anchor.raft import Configuration, Entry, EntryKind, HardState
+from anchor.raft import Configuration, Entry, EntryKind, HardState, Message, Options, Ready, Witness
 from tests.fsm.separation import misplaced_bodies
 from tests.raft.invariants import (
+    Checker,
     ConfigurationSafety,
     DurableBeforeSend,
     ElectionSafety,
@@ -19,7 +20,7 @@ from tests.raft.invariants import (
     require,
 )
 from tests.simulation.checkers import PromotionSafety
-from tests.simulation.faults.triggers import predicate_for
+from tests.simulation.faults.triggers import Trigger, predicate_for
 from tests.simulation.reference import Reference
 from tests.simulation.witness_checks import CommittedWithWitness, WitnessSafety
 from tests.simulation.world.network import Network
@@ -27,13 +28,6 @@ from tests.simulation.world.node import TICK_MS, Node
 from tests.simulation.world.scheduler import Scheduler
 from tests.simulation.world.trace import Trace
 from tests.simulation.world.witness import WitnessStorage
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from anchor.raft import Message, Options, Ready, Witness
-    from tests.raft.invariants import Checker
-from tests.simulation.faults.triggers import Trigger
 
 ENTRIES_PER_BODY_CHECK = 50  # the check reads the whole state
 

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping, Sequence
 
 from anchor.fsm.encoding.records import CONFIGURATION_KEY
+from anchor.raft import Entry, HardState, Ready, SnapshotMetadata, WitnessRecord
 from anchor.storage.state.separation import allows_separation
 from tests.fsm.stores import DictStore
 from tests.raft.disk import SimulatedDisk, Write
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from anchor.raft import Entry, HardState, Ready, SnapshotMetadata, WitnessRecord
 
 SNAPSHOTS_KEPT = 2
 WRITES_PER_FLUSH = 5  # odd, so that flushes also fall between two related writes

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from anchor.node.membership.single_node import Step, next_step
 from anchor.raft import (
     AppendEntriesResponse,
+    Configuration,
     InstallSnapshotResponse,
     Member,
+    Message,
     RequestVoteResponse,
     TimeoutNow,
 )
 from anchor.transport import codec
 from anchor.transport.options import LocalMember
 from anchor.transport.peer_auth import PeerAuthenticator, Rejection
-
-if TYPE_CHECKING:
-    from anchor.raft import Configuration, Message
 
 CLUSTER_ID, OTHER_CLUSTER_ID = "simulated", "a mistake"
 RESPONSES = (AppendEntriesResponse, RequestVoteResponse, InstallSnapshotResponse)

@@ -3,17 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
-from tests.simulation.world.scheduler import Overridable
-from tests.simulation.world.trace import ProcessEvent
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.simulation.world.scheduler import Scheduler
-    from tests.simulation.world.trace import Trace
+from tests.simulation.world.scheduler import Overridable, Scheduler
+from tests.simulation.world.trace import ProcessEvent, Trace
 
 
 class Machine:

@@ -9,12 +9,11 @@ from __future__ import annotations
 import zlib
 from collections import Counter, deque
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from anchor.raft import Message, Role
-    from tests.linearizability import Operation
-    from tests.simulation.world.scheduler import Scheduler
+from anchor.raft import Message, Role
+from tests.linearizability import Operation
+from tests.simulation.world.scheduler import Scheduler
 
 MAX_EVENTS = 20_000
 

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable
 
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from tests.soak.workloads.fenced_resource import Acquisition, ResourceWrite
+from tests.soak.workloads.fenced_resource import Acquisition, ResourceWrite
 
 
 def check_locks(

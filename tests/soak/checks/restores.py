@@ -5,22 +5,17 @@ from __future__ import annotations
 import random
 import shutil
 import threading
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from anchor.client import Client, ClientError
 from anchor.fsm import KEY_PREFIX, decode_value
 from anchor.storage import DataDirectory
 from anchor.storage.state.view import StateView
 from tests.cli.processes import run
-from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Hosts
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.soak.hosts import Hosts
 
 SAMPLE_SECONDS = 2.0  # the mean time between two samples
 MAX_REVISIONS_BACK = 50  # The current revision would always be the last of a log entry.

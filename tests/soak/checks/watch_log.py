@@ -10,13 +10,11 @@ duplicate and incomplete revisions on its own. In addition:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from typing import Any, NamedTuple, TypeAlias
 
 from tests.linearizability import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-    from collections.abc import Set as AbstractSet
 
 Value: TypeAlias = "tuple[str, int | None] | None"
 """A value and its ETag, if known; None for an absent key."""

@@ -6,12 +6,10 @@ lost or applied twice unnoticed, but the key's version counts every put since it
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from tests.linearizability import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 
 class FinalEntry(NamedTuple):

@@ -6,14 +6,10 @@ history was compacted, the operation loses its ETag or its condition.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence
 
 from tests.linearizability import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from tests.soak.checks.watch_log import WatchLog
+from tests.soak.checks.watch_log import WatchLog
 
 
 def etags_of(history: Iterable[Operation], logs: Iterable[WatchLog]) -> dict[int, int]:

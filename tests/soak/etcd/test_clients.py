@@ -2,32 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
+from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from tests.api.stores import NodeStore, running_store
 from tests.api.users import plain_service
+from tests.cluster.processes import NodeProcess
 from tests.etcd.nodes import materialize
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.connections import CALLS, EtcdResult, certainty_of
+from tests.soak.etcd.connections import CALLS, EtcdApi, EtcdResult, certainty_of
 from tests.soak.etcd.etags import with_etags
 from tests.soak.workloads.connection import Certainty
 from tests.soak.workloads.keys import Keys
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from google.protobuf.message import Message
-
-    from tests.cluster.processes import NodeProcess
-    from tests.soak.etcd.connections import EtcdApi
 
 METHODS = {
     pb.RangeRequest: "range",

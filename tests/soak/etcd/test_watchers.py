@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.soak.checks.watch_log import Scope, WatchLog
 from tests.soak.etcd.watchers import StreamDecoder, create_request
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 SINCE = 5
 

@@ -7,20 +7,15 @@ import json
 import os
 import signal
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING
 
 from tests.cluster.harness.clocks import MAX_SKEW_SECONDS
 from tests.cluster.harness.loop_disk import fill
-from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.faults.victims import Target
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.soak.faults.victims import Target
-    from tests.soak.hosts import Host, Hosts
 
 SLOW_MS = (20, 1500)  # from a busy disk to more than two election timeouts
 RETRY_SECONDS = 0.1

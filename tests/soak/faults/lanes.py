@@ -5,17 +5,12 @@ from __future__ import annotations
 import random
 import threading
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
+from tests.soak.faults.catalog import Fault
 from tests.soak.faults.victims import FaultContext
-from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Hosts
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from tests.soak.faults.catalog import Fault
-    from tests.soak.hosts import Hosts
 
 OVERLAP_PROBABILITY = 0.3  # probability that the next fault does not wait for recovery
 BETWEEN_SECONDS = (0.0, 0.5)

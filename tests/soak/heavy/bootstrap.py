@@ -6,17 +6,13 @@ import http.client
 import queue
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
+from tests.cluster.processes import NodeProcess
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import POLL_SECONDS
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.cluster.processes import NodeProcess
 
 RETRY_SECONDS = 0.005
 REQUEST_TIMEOUT_SECONDS = 6.0

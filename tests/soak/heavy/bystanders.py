@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import itertools
 import threading
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from tests.soak.heavy.checks import check_lease
 from tests.soak.heavy.client import APIS
+from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.watchers import Watchers
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from tests.soak.heavy.context import StepContext
-    from tests.soak.hosts import Host
+from tests.soak.hosts import Host
 
 LEASE_TTL_SECONDS = 10
 WRITE_INTERVAL_SECONDS = 0.25

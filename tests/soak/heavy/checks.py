@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from anchor.system.cgroup_limits import memory_bytes
+from tests.soak.heavy.client import Report
+from tests.soak.heavy.pauses import Pause
 from tests.soak.rounds import has_unexpected_traceback
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from tests.soak.heavy.client import Report
-    from tests.soak.heavy.pauses import Pause
 
 # The manual adds the larger block cache of a machine with more than 24 GiB.
 MEMORY_BUDGET_BYTES = (512 << 20) + max(0, min(memory_bytes() // 384, 1 << 30) - (64 << 20))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import subprocess
-from typing import TYPE_CHECKING, Any, NamedTuple
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from anchor.storage.disk_space import LARGE_BYTES
 from tests.cluster.harness.secure import make_secure
@@ -12,9 +13,6 @@ from tests.cluster.processes import command
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 from tests.support.priority import prioritize
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 HISTORY_BYTES = 128 << 20  # bounds the disk use
 FLAGS = ("--history-bytes", f"{HISTORY_BYTES >> 20}MiB")

@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 import os
+import random
 import threading
 import time
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from enum import Enum, auto
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 from tests.soak.heavy.checks import Impact
-from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Sequence
-    from pathlib import Path
-
-    from tests.soak.hosts import Host
 
 HANG_SECONDS = 14.0  # longer than a lease's TTL and than the longest permitted delay of an event
 SLOW_SECONDS = 10.0

@@ -6,24 +6,21 @@ import http.client
 import json
 import re
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from anchor.client import Client, ClientError
 from tests.cluster.harness.secure import new_token
 from tests.cluster.processes import RESPONSE_SECONDS
 from tests.soak.heavy.bystanders import LEASE_TTL_SECONDS, Lease
 from tests.soak.heavy.client import APIS
+from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.watchers import Watchers
+from tests.soak.hosts import Host
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.soak.heavy.context import StepContext
-    from tests.soak.hosts import Host
 
 PREFIX = "leak/"
 USER = "leaker"

@@ -3,26 +3,21 @@
 from __future__ import annotations
 
 import base64
+import http.client
 import json
 import resource
 import select
 import socket
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
-from typing import TYPE_CHECKING
 
 from anchor.etcd.services.watch import MAX_STREAM_WATCHES
 from tests.soak.heavy.client import HeavyClient
 from tests.soak.heavy.cluster import HISTORY_BYTES
+from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.leaker import HOLD_SECONDS, PREFIX, Leaker, limit_use, serve_newcomers
-from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    import http.client
-    from collections.abc import Iterator
-
-    from tests.soak.heavy.context import StepContext
-    from tests.soak.hosts import Host
 
 MIB = 1 << 20
 OPEN_FILES = 1024  # of each node, while connections leak

@@ -6,19 +6,16 @@ import http.client
 import os
 import re
 import threading
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from tests.cluster.processes import children_of
 from tests.soak.heavy.checks import Memory
 from tests.soak.heavy.pauses import PauseDetector
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from tests.soak.hosts import Host
+from tests.soak.hosts import Host
 
 SAMPLE_SECONDS = 1.0
 SCRAPE_TIMEOUT_SECONDS = 2.0

@@ -9,7 +9,8 @@ import shutil
 import signal
 import threading
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
+from pathlib import Path
 
 from tests.cluster.harness.loop_disk import unavailable_reason
 from tests.soak.evidence import keep_disks
@@ -20,10 +21,6 @@ from tests.soak.heavy.monitor import Monitor
 from tests.soak.heavy.mounts import isolate_mounts
 from tests.soak.heavy.rounds import Round, Totals
 from tests.support.programs.golang import build_program
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
 
 AVERAGE_CORES = 0.5  # of the nodes and the clients together
 MAX_PAUSE_SECONDS = 30.0

@@ -7,31 +7,26 @@ import random
 import time
 import traceback
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from pathlib import Path
 
+from tests.linearizability import Operation
 from tests.linearizability.checker import Violation, check
 from tests.soak.evidence import keep_findings
 from tests.soak.heavy.bootstrap import bootstrap
 from tests.soak.heavy.bystanders import bystanders
 from tests.soak.heavy.checks import Impact, check_elections, check_log, check_memory, check_stall
 from tests.soak.heavy.client import HeavyClient
+from tests.soak.heavy.cluster import HeavyHosts
 from tests.soak.heavy.context import StepContext
+from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.history import Recorders
-from tests.soak.heavy.monitor import Peaks
+from tests.soak.heavy.monitor import Monitor, Peaks
 from tests.soak.heavy.steps import FILL, STEPS, Step
 from tests.support.stopwatch import Stopwatch
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from pathlib import Path
-
-    from tests.linearizability import Operation
-    from tests.soak.heavy.cluster import HeavyHosts
-    from tests.soak.heavy.dataset import Dataset
-    from tests.soak.heavy.monitor import Monitor
 
 
 @dataclass

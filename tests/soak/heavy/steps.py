@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Callable
+from typing import NamedTuple
 
 from tests.soak.heavy import leaks, workloads
+from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.faults import Fault, Victims, hung_disk, power_cuts, slow_disk
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from tests.soak.heavy.context import StepContext
 
 
 class Step(NamedTuple):

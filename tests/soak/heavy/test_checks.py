@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import mmap
 import os
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -26,9 +26,6 @@ from tests.soak.heavy.client import Record, Report
 from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Peaks, stalls_in, take_peak_rss
 from tests.soak.heavy.pauses import Pause
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 NODES = ("node1", "node2", "node3")
 NO_FAULT = Impact()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -13,9 +13,6 @@ from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Monitor
 from tests.soak.heavy.rounds import Round
 from tests.support.programs.golang import build_program
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 SCALE = 0.16  # 40 MB, the least that has enough keys for every burst
 STEPS = (

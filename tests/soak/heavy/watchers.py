@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import itertools
 import time
-from typing import TYPE_CHECKING
 
 from tests.soak.heavy.checks import check_requests, check_watcher
+from tests.soak.heavy.client import Job
+from tests.soak.heavy.context import StepContext
+from tests.soak.hosts import Host
 from tests.support.waiting import POLL_SECONDS
-
-if TYPE_CHECKING:
-    from tests.soak.heavy.client import Job
-    from tests.soak.heavy.context import StepContext
-    from tests.soak.hosts import Host
 
 MAX_WAIT_SECONDS = 30.0  # an event that has not arrived by then counts as missed
 KEYS = 4

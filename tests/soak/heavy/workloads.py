@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import itertools
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping
 
 from tests.soak.heavy.checks import Impact, check_requests
 from tests.soak.heavy.client import APIS
+from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.dataset import (
     LARGE,
     MAX_ETCD_VALUE_BYTES,
@@ -16,12 +17,7 @@ from tests.soak.heavy.dataset import (
     SMALL,
 )
 from tests.soak.heavy.watchers import Watchers
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from tests.soak.heavy.context import StepContext
-    from tests.soak.hosts import Host
+from tests.soak.hosts import Host
 
 MEGABYTE = 1_000_000
 

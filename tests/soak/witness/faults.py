@@ -4,21 +4,16 @@ from __future__ import annotations
 
 import http.client
 import json
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 from tests.soak.faults.catalog import Fault, Kind, possible_lanes
-from tests.soak.faults.victims import all_nodes, any_node, leader
+from tests.soak.faults.victims import Target, all_nodes, any_node, leader
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.soak.witness.pair import Pair
 from tests.soak.witness.storages import Server
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from tests.soak.faults.victims import Target
-    from tests.soak.witness.pair import Pair
 
 SLOW_MS = (20, 1500)  # per step of an access, which times out after 2 s
 RETRY_SECONDS = 0.5

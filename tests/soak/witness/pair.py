@@ -5,17 +5,15 @@ from __future__ import annotations
 import itertools
 import threading
 from collections import defaultdict
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Any, Self
+from pathlib import Path
+from typing import Any, Self
 
 from tests.cluster.processes import Cluster
 from tests.cluster.shims import compile_shim
 from tests.soak.hosts import SHIMS, Host, Hosts
 from tests.soak.witness.storages import STORAGES
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 # The election timeout is the default, so that the failover times are those that a user sees.
 FLAGS = ("--request-timeout", "2s", "--snapshot-entries", "150")

@@ -6,23 +6,18 @@ import itertools
 import random
 import shutil
 import time
+from collections.abc import Iterator
+from pathlib import Path
 from statistics import median
-from typing import TYPE_CHECKING
 
 from tests.soak.evidence import keep_evidence
+from tests.soak.faults.catalog import Fault
+from tests.soak.faults.schedule import FaultSchedule
 from tests.soak.rounds import Round
-from tests.soak.runner import ROUND_SECONDS, ROUNDS_PER_CLUSTER, summary_of
+from tests.soak.runner import ROUND_SECONDS, ROUNDS_PER_CLUSTER, Totals, summary_of
 from tests.soak.witness.faults import applies, concurrent_lanes
 from tests.soak.witness.pair import Pair
 from tests.soak.witness.scenarios import SCENARIOS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from tests.soak.faults.catalog import Fault
-    from tests.soak.faults.schedule import FaultSchedule
-    from tests.soak.runner import Totals
 
 LANE_SECONDS = (ROUND_SECONDS[0], *ROUND_SECONDS)  # the witness's lane comes first
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -13,10 +14,6 @@ from tests.cluster.processes import Cluster
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.witness.gateway import Gateway
 from tests.support.programs import minio, seaweedfs
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 
 class Directory:

@@ -9,28 +9,23 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping, Sequence
+from typing import Any
 
-from anchor.client import ClientError, CommitUnknown, Compacted, Refused
+from anchor.client import Change, ClientError, CommitUnknown, Compacted, Entry, Refused
 from anchor.client.aio import Client
 from anchor.client.core.retry import TimeBudget
-from anchor.client.http.connections import Request
+from anchor.client.http.connections import Request, Response
+from tests.cluster.processes import NodeProcess
 from tests.soak.workloads.connection import (
     NOT_APPLIED_CODES,
     Certainty,
     Reply,
+    Sendable,
     certainty_of,
     parse_number,
 )
 from tests.soak.workloads.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from anchor.client import Change, Entry
-    from anchor.client.http.connections import Response
-    from tests.cluster.processes import NodeProcess
-    from tests.soak.workloads.connection import Sendable
 
 
 class AsyncioConnection:

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import itertools
+import random
 import threading
-from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    import random
+from typing import Protocol
 
 IN_USE = 4
 MAX_OPERATIONS = 300  # per key, by all clients together

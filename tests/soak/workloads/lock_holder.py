@@ -11,13 +11,10 @@ import json
 import random
 import sys
 import time
-from typing import TYPE_CHECKING
 
 from anchor.client import Client, ClientError
+from anchor.client.lock import Lock
 from tests.soak.workloads.fenced_resource import Acquisition
-
-if TYPE_CHECKING:
-    from anchor.client.lock import Lock
 
 TTL_SECONDS = 4.0
 TIMEOUT_SECONDS = 4.0

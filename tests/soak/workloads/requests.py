@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Mapping
+from typing import NamedTuple
 
 from tests.linearizability import Kind, Operation, Outcome
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from tests.soak.workloads.connection import Reply
+from tests.soak.workloads.connection import Reply
 
 METHODS = {Kind.GET: "GET", Kind.PUT: "PUT", Kind.DELETE: "DELETE"}
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
-from tests.api.serving import serving
-from tests.cluster.processes import RESPONSE_SECONDS
+from tests.api.serving import Server, serving
+from tests.cluster.processes import RESPONSE_SECONDS, NodeProcess
 from tests.linearizability import Kind, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
@@ -17,10 +17,6 @@ from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
 from tests.soak.workloads.transactions import Transaction
 from tests.soak.workloads.watchers import RESTLESS
-
-if TYPE_CHECKING:
-    from tests.api.serving import Server
-    from tests.cluster.processes import NodeProcess
 
 
 def node_of(server: Server) -> NodeProcess:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any, NamedTuple
+import random
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from tests.linearizability import Kind, Operation, Outcome
+from tests.soak.workloads.connection import Reply
 from tests.soak.workloads.requests import ABSENT, KeyState, Request
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from tests.soak.workloads.connection import Reply
 
 Comparison = dict[str, object]
 ZERO_IF_ABSENT = ("version", "create_revision", "mod_revision", "mod_index")

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
-from anchor.raft import EntryKind, HardState
+from anchor.raft import Entry, EntryKind, HardState, SnapshotMetadata
 from anchor.storage.log.rocks_log import check_append, check_drop, check_install, check_read
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from anchor.raft import Entry, SnapshotMetadata
 
 
 @dataclass(slots=True)

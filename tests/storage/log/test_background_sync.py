@@ -5,20 +5,16 @@ from __future__ import annotations
 import os
 import select
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.raft import Entry, EntryKind, HardState
-from anchor.storage import DataDirectory, rocks
+from anchor.storage import DataDirectory, RocksLog, rocks
 from anchor.storage.errors import StorageError, SyncError
 from anchor.storage.log.kernel_sync import KernelSync
 from tests.cluster.harness.loop_disk import Disk, unavailable_reason
 from tests.platforms.linux import needs_linux
 from tests.storage.builders import NODE_ID, entry, opened
-
-if TYPE_CHECKING:
-    from anchor.storage import RocksLog
 
 
 def sync_in_background(log: RocksLog) -> bool:

@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.raft import Compacted, Entry, EntryKind, HardState, LogStorage, Unavailable
+from anchor.storage import RocksLog
 from tests.storage.builders import entries, entry, opened, snapshot
 from tests.storage.log.memory_log import MemoryLog
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from anchor.storage import RocksLog
 
 ALL = 1 << 30
 

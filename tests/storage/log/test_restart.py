@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from anchor.raft import HardState
 from tests.storage.builders import entry, opened
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 ALL = 1 << 30
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,9 +14,6 @@ from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.sync_mark import SyncMark
 from tests.cluster.shims import compile_shim
 from tests.storage.builders import entry, opened
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @pytest.mark.system

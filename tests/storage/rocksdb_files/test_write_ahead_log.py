@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 import shutil
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -28,9 +28,6 @@ from tests.storage.builders import (
     entry,
     opened,
 )
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 LAST = 201
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Iterator
 from dataclasses import replace
 from hashlib import sha256
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 from xxhash import xxh3_128
@@ -24,10 +25,6 @@ from anchor.storage import (
 from anchor.storage.snapshot_manifest import describe_file
 from tests.storage.builders import configuration, opened
 from tests.storage.snapshots.support import chunks, fill, grow, join
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 
 @pytest.fixture

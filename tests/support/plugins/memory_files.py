@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import os
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 VARIABLE = "TEST_MEMORY_DIRECTORY"
 IN_MEMORY = ("tests/cluster/", "tests/etcd/", "tests/released/")

@@ -21,13 +21,11 @@ from __future__ import annotations
 import os
 import re
 import sys
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Generator
+from pathlib import Path
+from typing import TypeVar
 
 import pytest
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
-    from pathlib import Path
 
 TIERS = DEFAULT, SYSTEM, EXTENDED = "default", "system", "extended"
 ALL = "all"

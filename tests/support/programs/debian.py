@@ -12,16 +12,13 @@ import os
 import re
 import shutil
 import subprocess
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.support.plugins import tiers
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 # apt.conf records this path, so it must not lead through the link of a checkout that may go away.
 CACHE = (Path(__file__).parents[3] / ".cache" / "debian").resolve()

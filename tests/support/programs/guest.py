@@ -23,19 +23,16 @@ import platform
 import socket
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TextIO
 
 import pytest
 
 from tests.packaging.image import PYTHON, SUITES
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.programs import debian
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from typing import TextIO
 
 CACHE = debian.CACHE.parent / "guest"
 

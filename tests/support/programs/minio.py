@@ -7,19 +7,16 @@ are those of ``tests/support/programs/seaweedfs.py``.
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.support.ports import free_ports
 from tests.support.programs import conda
 from tests.support.programs.seaweedfs import BUCKET, WRITER
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 SETTINGS = {
     "MINIO_ROOT_USER": WRITER["AWS_ACCESS_KEY_ID"],

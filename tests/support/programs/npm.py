@@ -9,12 +9,9 @@ import hashlib
 import os
 import shutil
 import subprocess
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.support.programs import conda, debian, pypi
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def command(script: Path) -> list[str | Path]:

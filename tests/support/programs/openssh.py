@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from tests.support.programs.debian import require_packages
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def unpack() -> Path:

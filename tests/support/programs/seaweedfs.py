@@ -10,20 +10,17 @@ import json
 import os
 import subprocess
 import uuid
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
 from tests.support.ports import free_ports
 from tests.support.programs import conda
 from tests.support.waiting import eventually
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 BUCKET = "backups"
 WRITER = {"AWS_ACCESS_KEY_ID": "writer-key-id", "AWS_SECRET_ACCESS_KEY": "writer-secret"}

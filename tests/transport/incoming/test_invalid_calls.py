@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 import socket
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -25,9 +25,6 @@ from tests.transport.harness import (
     running_network,
 )
 from tests.transport.incoming.caller import Caller
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 A, B = incarnation_of("a"), incarnation_of("b")
 HEADER = codec.header(CLUSTER, "a", A, "b", B)

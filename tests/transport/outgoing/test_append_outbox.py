@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from anchor.raft.messages import AppendEntries
 from anchor.transport.options import TransportOptions
 from anchor.transport.outgoing.append_outbox import (
     AppendOutbox,
@@ -17,11 +18,6 @@ from anchor.transport.outgoing.append_outbox import (
 )
 from anchor.transport.outgoing.channel import INITIAL_CHUNK_BYTES, MIN_CHUNK_BYTES, ChunkSizer
 from tests.transport.harness import acknowledge, append
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from anchor.raft.messages import AppendEntries
 
 OPTIONS = TransportOptions()
 

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.raft.messages import AppendEntries, AppendEntriesResponse
+from anchor.raft.messages import AppendEntries, AppendEntriesResponse, Message
 from anchor.transport.options import TransportOptions
 from anchor.transport.outgoing.append_outbox import AppendOutbox, out_of_band_heartbeat
 from tests.replica.replicas import World, put
-
-if TYPE_CHECKING:
-    from anchor.raft.messages import Message
 
 pytestmark = pytest.mark.system
 

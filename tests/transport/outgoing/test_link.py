@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import random
+from collections.abc import Callable
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
 
 from anchor.http2.grpc_framing import CallFailed, Status
 from anchor.raft.configuration import Member
 from anchor.transport import LocalMember
+from anchor.transport.dependencies import TransportDependencies
 from anchor.transport.options import TransportOptions
 from anchor.transport.outgoing.link import Link
 from anchor.transport.peer_auth import PeerAuthenticator
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.transport.dependencies import TransportDependencies
 
 OPTIONS = TransportOptions(silence_timeout_ms=1000)
 TIMEOUT_SECONDS = 0.6

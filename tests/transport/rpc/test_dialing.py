@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import socket
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import gevent
 import gevent.socket
@@ -13,9 +14,6 @@ from gevent.queue import Queue
 
 from anchor.http2.grpc_framing import CallFailed
 from anchor.transport.rpc import dialing
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @pytest.fixture

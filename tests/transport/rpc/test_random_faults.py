@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import random
 import socket
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import gevent
 import pytest
 
+from anchor.http2.grpc_framing import CallFailed
 from anchor.transport.outbox import Outbox
 from anchor.transport.rpc.client import ClientCall, Connector
 from anchor.transport.rpc.outbox_sender import OutboxSender
@@ -18,11 +19,6 @@ from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 from tests.transport.grpcio import MANY, ONE
 from tests.transport.rpc.support import LIMIT, echo_methods, soon
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from anchor.http2.grpc_framing import CallFailed
 
 SIZES = (0, 100, 20_000, 400_000)
 

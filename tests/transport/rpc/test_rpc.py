@@ -7,8 +7,8 @@ import socket
 import subprocess
 import sys
 import time
-from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 
 import gevent
 import pytest
@@ -31,10 +31,6 @@ from tests.support.waiting import run_until
 from tests.transport.grpcio import FAIL, MANY, ONE
 from tests.transport.harness import ResponseIterator, running_network
 from tests.transport.rpc.support import LIMIT, echo_methods, soon
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from contextlib import AbstractContextManager
 
 GRPCIO = [sys.executable, "-m", "tests.transport.grpcio"]
 GREETING = PREFACE + frames.settings({frames.INITIAL_WINDOW_SIZE: 1 << 30})

@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from anchor.tui.model.collector import Collector
 from anchor.tui.model.poller import EventsReceived, PollFailed, StatusReceived
 from anchor.tui.model.rates import ClusterRates, RequestStats, total_of
-from anchor.tui.model.status import Event, Requests, parse_events, parse_status
+from anchor.tui.model.status import Event, Requests, Status, parse_events, parse_status
 from anchor.tui.views.events import without_duplicates
 from tests.tui.clusters import CLOCK, NOW, parse_event, status
-
-if TYPE_CHECKING:
-    from anchor.tui.model.status import Status
 
 
 def status_of(node_id: str, leader_id: str | None = "node2") -> Status:

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import json
 import queue
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from types import SimpleNamespace
-from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.tui.model import watcher
 from anchor.tui.model.watcher import MAX_LINES, KeysChanged, KeyWatch, WatchThread
 from tests.client.fakes import FakeNode, Reply, json_reply, problem, repeating_last
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
 
 TIMEOUT_SECONDS = 60.0
 

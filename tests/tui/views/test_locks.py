@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
 from anchor.tui.model.locks import LockEntry, LockPage, parse_locks
 from anchor.tui.text import UNKNOWN
 from anchor.tui.views import locks
+from tests.tui.fake_dashboard import FakeDashboard
 from tests.tui.views.support import NIGHTLY, advance, lock_entry, locks_screen
-
-if TYPE_CHECKING:
-    from tests.tui.fake_dashboard import FakeDashboard
 
 
 def rows(dashboard: FakeDashboard) -> list[str]:

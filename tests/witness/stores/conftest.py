@@ -6,7 +6,7 @@ import json
 import uuid
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 import pytest
 
@@ -14,15 +14,10 @@ from anchor.node.witness.stores.store import open_store
 from anchor.security import pki_directory
 from anchor.security.witness_location import WitnessCredentials
 from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import running_cluster
+from tests.cluster.processes import NodeProcess, running_cluster
 from tests.support.programs import minio, seaweedfs
 from tests.witness.stores.http_server import serving
 from tests.witness.stores.support import PATIENT_SECONDS
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from tests.cluster.processes import NodeProcess
 
 
 @pytest.fixture

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import pytest
 
-from anchor.cli.serve.settings_file import apply_changes, differences, parse_settings
-
-if TYPE_CHECKING:
-    from anchor.cli.serve.settings_file import Setting
+from anchor.cli.serve.settings_file import Setting, apply_changes, differences, parse_settings
 
 FILE = """\
 # of the hall below
