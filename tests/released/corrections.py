@@ -130,6 +130,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "dd3d6ee": (_VERSION, *_TRUE_RESULTS),
     "38e4eb3": (_VERSION,),
     "90258d8": (_VERSION,),
+    "4ddc9c2": (_VERSION,),
 }
 """Corrections of HTTP responses, subcommand output and client results, by release."""
 
