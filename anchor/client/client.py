@@ -286,3 +286,5 @@ class Client(Closing):
     leader = _blocking(_Operations.leader)
     transfer_leadership = _blocking(_Operations.transfer_leadership)
     administer = _blocking(_Operations.administer)
+
+    _call = _blocking(_Operations._call)  # noqa: SLF001 - lets subclasses send other requests
