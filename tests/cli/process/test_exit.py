@@ -5,7 +5,11 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from tests.cli.processes import ROOT
+
+pytestmark = pytest.mark.system
 
 # The handler that exits with 99 stands for OpenSSL's cleanup, which crashes only in a race.
 PROGRAM = """

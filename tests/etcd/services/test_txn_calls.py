@@ -16,6 +16,7 @@ import pytest
 from anchor.api.store import with_authorization
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.grpc.writer import ResponseWriter
 from anchor.etcd.methods import METHODS
 from anchor.etcd.services import short_responses
 from anchor.fsm import SetAccess, Write, encode_command
@@ -216,7 +217,7 @@ def test_updates_get_the_responses_of_the_ordinary_handler(tmp_path, value_bytes
                     request = update(key, revision, value, lease)
                     del request.failure[reads:]
                     assert outcome_of(client.call, request) == outcome_of(ordinary.txn, request)
-            assert bool(client.greenlets) == (value_bytes == 12_000)
+            assert client.greenlets == 0
 
 
 def after_the_next_write(node, monkeypatch, command):
@@ -245,6 +246,13 @@ def test_a_conflict_returns_the_key_as_of_its_revision(secured, node, monkeypatc
     assert (node.state.revision, secured.greenlets) == (created + 1, 0)
 
 
+@pytest.fixture
+def slow_reader(monkeypatch):
+    """Make each large response take a greenlet, as if the client were behind with reading."""
+    monkeypatch.setattr(ResponseWriter, "can_respond", lambda *_: False)
+
+
+@pytest.mark.usefixtures("slow_reader")
 @pytest.mark.parametrize("request_", [update(b"app/large", 0), pb.RangeRequest(key=b"app/large")])
 def test_a_large_response_counts_for_its_own_user(secured, monkeypatch, request_):
     secured.call(pb.PutRequest(key=b"app/large", value=bytes(12_000)), token="a")
@@ -257,6 +265,7 @@ def test_a_large_response_counts_for_its_own_user(secured, monkeypatch, request_
     assert users == ["a"]
 
 
+@pytest.mark.usefixtures("slow_reader")
 def test_a_get_that_waits_for_memory_keeps_no_response(secured, node, monkeypatch):
     key, held = b"app/waiting", []
     node.store.write(encode_command(Write(key, bytes(30_000))), None, TIMEOUT_SECONDS)
