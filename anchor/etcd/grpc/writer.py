@@ -72,7 +72,7 @@ class ResponseWriter:
         self.client = client
         self.resources = resources
         self._output: list[bytes | memoryview] = []  # frames that have not been written yet
-        self._streamed_bytes = 0  # of those, from ``try_send`` and ``_try_burst``
+        self._streamed_bytes = 0  # of those, from ``_add_messages`` and ``_try_burst``
         self._is_corked = True  # while received frames are processed; a flush follows
         self.is_socket_full = False  # a greenlet is writing the backlog
         self.is_closed = False
@@ -166,8 +166,8 @@ class ResponseWriter:
             self.close_call(call)
         elif self.can_respond(call, len(message)):
             call.headers_sent = True
-            self.write(frames.response_headers(call.stream_id))
-            self.try_send(call, [(b"", message)])
+            self.write(frames.response_headers(call.stream_id))  # this may fill the socket
+            self._add_messages(call, [(b"", message)], len(message) + PREFIX_BYTES)
             self.finish(call)
         return call.is_closed
 
@@ -176,18 +176,23 @@ class ResponseWriter:
 
         Each message is a short head and a body, which many calls may share. This never yields.
         """
-        http, output, size = self.http, self._output, 0
+        size = 0
         for head, body in messages:
             size += PREFIX_BYTES + len(head) + len(body)
-        is_blocked = self.is_socket_full or size > call.send_window or size > http.send_window
+        is_blocked = self.is_socket_full or size > call.send_window or size > self.http.send_window
         if is_blocked or call.is_closed or self.is_closed or not call.headers_sent:
             return False
+        self._add_messages(call, messages, size)
+        return True
+
+    def _add_messages(self, call: Call, messages: Sequence[tuple[bytes, bytes]], size: int) -> None:
+        """Buffer messages of ``size`` bytes in all, which fit both windows."""
+        http, output = self.http, self._output
         http.use_send_windows(call, size)
         is_first = not output
         for head, body in messages:
             frames.add_message(output, call.stream_id, head, body, http.max_send_frame_bytes)
         self._on_streamed(size, _BATCH_BYTES, is_first=is_first)
-        return True
 
     def _on_streamed(self, size: int, max_bytes: int, *, is_first: bool) -> None:
         """Count bytes just added to the output. Flush now above ``max_bytes``, or else soon."""

@@ -24,7 +24,10 @@ CHUNK = b"x" * (64 << 10)
 
 
 class Service:
-    """Returns ``chunks-N`` as N chunks, and any other key N as a message of N bytes."""
+    """Returns ``chunks-N`` as N chunks, and a key N as a message of N bytes.
+
+    It answers ``late-N`` like N, but only after the server has handled the received frames.
+    """
 
     def __init__(self) -> None:
         self.pulled = self.closed = self.executed = 0
@@ -32,7 +35,9 @@ class Service:
     def range(self, request: pb.RangeRequest) -> ChunkedMessage | bytes:
         self.executed += 1
         kind, _, count = request.key.rpartition(b"-")
-        if not kind:
+        if kind == b"late":
+            gevent.idle()
+        if kind in (b"", b"late"):
             return bytes(int(count))
         return ChunkedMessage(int(count) * len(CHUNK), self._chunks(kind, int(count)), self._close)
 
@@ -88,7 +93,7 @@ class Server:
         """Connect a client with this initial stream window."""
         ours, theirs = socket.socketpair()
         gevent_socket: Any = ours  # its inner socket does not block
-        client_socket = Mock(
+        self.client_socket = client_socket = Mock(
             socket=gevent_socket._sock,
             send=lambda data, **_: ours.sendall(data),
             flush_soon=lambda each: each.flush(),

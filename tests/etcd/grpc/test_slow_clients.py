@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import gevent
 import pytest
@@ -123,9 +124,17 @@ def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Serve
 
 
 @pytest.mark.parametrize("size", [16_379, 16_380, 40_000, 65_531, 65_532])
-def test_a_response_of_several_frames_arrives_whole(server: Server, size: int) -> None:
+@pytest.mark.parametrize("is_socket_full", [False, True])
+def test_a_response_of_several_frames_arrives_whole(
+    server: Server, size: int, is_socket_full: bool
+) -> None:
+    """The server learns that the socket is full only when it writes the response's headers."""
     with server.client(window=MIB) as client:
-        client.send(client.range_call(1, b"%d" % size))
+        client.ping()
+        if is_socket_full:
+            accepted = server.client_socket
+            accepted.socket = Mock(wraps=accepted.socket, send=Mock(side_effect=BlockingIOError))
+        client.send(client.range_call(1, b"late-%d" % size))
         headers, data = client.read_response(1)
         assert headers["grpc-status"] == "0"
         assert data == b"\0" + size.to_bytes(4, "big") + bytes(size)
