@@ -28,7 +28,7 @@ import gevent
 from anchor.event_loop import aligned_timers
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
@@ -48,6 +48,8 @@ _PRESENT = 1 << 63  # in an entry of /proc/self/pagemap
 HUGE_PAGE_BYTES = 2 << 20
 COLLAPSE_CHECK = 5
 """This check creates the huge pages. A fork splits them, so it recurs every ``IDLE_CHECKS``."""
+FIRST_RESIDENT_SHARE, LATER_RESIDENT_SHARE = 0.5, 0.9
+"""How much of a range must be resident. Later, its holes are memory that a trim has returned."""
 
 
 def _is_glibc() -> bool:
@@ -71,17 +73,17 @@ def resident_bytes() -> int:
         return 0
 
 
-def resident_ranges() -> list[int]:
-    """Return the addresses of the possible huge pages that are at least half resident.
+def resident_ranges(candidates: Iterable[int], share: float) -> list[int]:
+    """Return the addresses of those possible huge pages of which at least this share is resident.
 
     ``mincore`` would be simpler, but systemd's filter ``@system-service`` denies it.
     """
     addresses, pages = [], HUGE_PAGE_BYTES // mmap.PAGESIZE
     with suppress(OSError), Path("/proc/self/pagemap").open("rb", buffering=0) as page_map:
-        for address in _anonymous_ranges():
+        for address in candidates:
             page_map.seek(8 * (address // mmap.PAGESIZE))
             entries = array("Q", page_map.read(8 * pages))
-            if 2 * sum(entry >= _PRESENT for entry in entries) >= pages:
+            if sum(entry >= _PRESENT for entry in entries) >= share * pages:
                 addresses.append(address)
     return addresses
 
@@ -123,6 +125,9 @@ def maintain_heap() -> None:
         if resident_bytes() > base_bytes + MAX_GROWTH_BYTES:
             in_thread(malloc_trim, (ctypes.c_size_t(0),))
             trimmed_bytes = resident_bytes()
-        if checks % IDLE_CHECKS == COLLAPSE_CHECK:
-            huge_pages = huge_pages or in_thread(resident_ranges)
+        if checks == COLLAPSE_CHECK:
+            huge_pages = in_thread(resident_ranges, (_anonymous_ranges(), FIRST_RESIDENT_SHARE))
             in_thread(use_huge_pages, (huge_pages,))
+        elif checks % IDLE_CHECKS == COLLAPSE_CHECK:
+            untrimmed = in_thread(resident_ranges, (huge_pages, LATER_RESIDENT_SHARE))
+            in_thread(use_huge_pages, (untrimmed,))
