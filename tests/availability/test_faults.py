@@ -48,7 +48,7 @@ def test_applications_work_while_the_fault_lasts(failures, case):
     ("case", "symptom"),
     [
         (CASES["follower-host-drop/plain"], "watch/blocking/victim"),
-        (RESTARTED_PROXY, "ready-but-failing"),
+        (CASES["follower-peer-out-all-drop/proxy"], "ready-but-failing"),
         (CLOSED_PORT, "doctor"),
     ],
     ids=str,
