@@ -25,8 +25,8 @@ def store_configuration(addresses: list[str]) -> str:
     assert match, "the manual has no patroni.yml example"
     snippet = match[1]
     for number, address in enumerate(addresses, 1):
-        assert f"node{number}:8001" in snippet
-        snippet = snippet.replace(f"node{number}:8001", address)
+        assert f"host{number}:8001" in snippet
+        snippet = snippet.replace(f"host{number}:8001", address)
     return snippet
 
 
