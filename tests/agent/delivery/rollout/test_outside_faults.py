@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 
+from anchor.agent.delivery.probation import PROBATION_SECONDS
 from tests.agent.delivery.rollout.simulation import World
 from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
@@ -28,7 +29,7 @@ def world(request):
         yield world
 
 
-def inject_fault(world):
+def inject_fault(world, max_seconds_without_start=120):
     """Kill a server, or stop a database that servers need either at their start or later."""
     choice = world.random.choice
     if choice([True, False]):
@@ -39,7 +40,8 @@ def inject_fault(world):
         # A failure during a turn needs an operator, so the running one ends first.
         world.run_until(lambda: not world.queue)
         world.unusable = choice([(), ("one", "two")])
-        world.elapse(choice([10, 20, 40, 120]))
+        seconds = choice([10, 20, 40, 120])
+        world.elapse(min(seconds, max_seconds_without_start) if world.unusable else seconds)
         world.lifetimes, world.unusable = lifetimes, ()
     world.elapse(choice([0, 10, 60]))
 
@@ -57,7 +59,8 @@ def test_a_bad_change_stops_at_its_first_crash_and_its_hosts_serve_again(world):
     world.settle()  # One more turn may have begun.
     world.changes.clear()
     world.elapse(world.random.choice([0, 30, 100]))
-    inject_fault(world)
+    # The probation goes on while no server can start, so the next crash must still fall within it.
+    inject_fault(world, PROBATION_SECONDS - world.lifetimes["two"] - 10)
     world.elapse(300)  # A longer step could delay a crash until the probation is over.
     world.elapse(9000, step=100)
     assert world.changes.count("two") <= 3, "more servers were given the change than its retries"
