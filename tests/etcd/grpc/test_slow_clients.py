@@ -126,7 +126,7 @@ def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Serve
 @pytest.mark.parametrize("size", [16_379, 16_380, 40_000, 65_531, 65_532])
 @pytest.mark.parametrize("is_socket_full", [False, True])
 def test_a_response_of_several_frames_arrives_whole(
-    server: Server, size: int, is_socket_full: bool
+    server: Server, size: int, *, is_socket_full: bool
 ) -> None:
     """The server learns that the socket is full only when it writes the response's headers."""
     with server.client(window=MIB) as client:
