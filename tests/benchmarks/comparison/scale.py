@@ -17,7 +17,6 @@ from tests.support.waiting import eventually
 GROWTH_ROWS = ("page", "count", "get")
 GROWTH_SIZES = {"keys": 2_000_000, "stored_bytes": 128}
 SMALL_KEYS = Workload("load", 1, stored_bytes=18, keys=1_000_000)
-IDLE_SECONDS = 3
 
 
 def growth(plan: Plan) -> Iterator[Row]:
@@ -62,18 +61,20 @@ def footprint(plan: Plan) -> Iterator[Row]:
                 title = f"{kind.upper()} {when} (MiB)"
                 yield row(f"{name}-{kind.lower()}", title, partial(_memory_mebibytes, kind))
 
-        yield row("idle-cpu", "CPU when idle (% of a core)", _idle_percent)
+        # The first run can include the work that follows a start, which the median omits.
+        idle_percent = partial(_idle_percent, plan.seconds)
+        yield row("idle-cpu", "CPU when idle (% of a core)", idle_percent, plan.runs)
         yield from memory_rows("idle", "when empty")
         yield row("load", "Loading in transactions (keys/s)", load_rate)
         yield from memory_rows("loaded", f"with {keys}")
         yield row("restart", f"Restart with {keys} (s)", _restart_seconds, plan.runs)
 
 
-def _idle_percent(cluster: Cluster) -> float:
+def _idle_percent(seconds: float, cluster: Cluster) -> float:
     cluster.settle()
     before = cluster.cpu_seconds()
-    time.sleep(IDLE_SECONDS)
-    return 100 * (cluster.cpu_seconds() - before) / IDLE_SECONDS / len(cluster.members)
+    time.sleep(seconds)
+    return 100 * (cluster.cpu_seconds() - before) / seconds / len(cluster.members)
 
 
 def _memory_mebibytes(kind: str, cluster: Cluster) -> float:
