@@ -33,5 +33,6 @@ def test_each_version_reads_the_deletion_of_the_other(tmp_path, released, source
                 assert node.request("GET", f"/kv/p/{number}?revision={revision}")[2] == value
                 body = node.request("GET", f"/history?key=p/{number}&since={revision}")[2]
                 assert len(json.loads(body)["changes"]) == 1
-            # The margin is for imports and the scrub.
-            assert bytes_read(node) - before < 15 * KEYS * VALUE_BYTES
+            if reader is None:  # What 0.5.0 reads depends on whether its tables were compacted.
+                # The margin is for imports and the scrub.
+                assert bytes_read(node) - before < 15 * KEYS * VALUE_BYTES
