@@ -71,6 +71,13 @@ class World:
     def retry(self):
         self.attempts = {each.id: each for each in self.read_attempts() if not each.error}
 
+    def wake_held_hosts(self):
+        """Let them see a retry first. They watch the records, while a broken host backs off."""
+        for each in self.running:
+            for _ in range(100):
+                if self.statuses[each.name].state == "held":
+                    each.process.switch()
+
     def add(self, **traits):
         machine = Machine(self, f"host{len(self.machines)}")
         vars(machine).update(traits)

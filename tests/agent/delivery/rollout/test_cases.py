@@ -116,6 +116,7 @@ def test_a_broken_host_is_named_as_the_obstacle_until_a_repair_or_a_retry(world,
     assert world.statuses[broken.name].attempt in world.attempts
     if remedy == "retry":
         world.retry()
+        world.wake_held_hosts()
     broken.is_broken = remedy == "retry"
     world.settle()
     assert world.contents().count("two") == 3 - broken.is_broken

@@ -113,6 +113,7 @@ def test_a_host_that_broke_in_an_earlier_turn_does_not_fail_a_good_change(world)
     broken.is_broken = True
     change(world, "two")
     world.retry()
+    world.wake_held_hosts()
     world.settle()
     crashed.crash()
     world.elapse(900, step=60)
