@@ -279,13 +279,16 @@ class Run:
                 assert is_own or restored not in others, f"{target} gives another cluster's data"
             return
         assert self._restore_own(target, cluster) == keys, f"{target} is not the cluster's own"
+        is_ignored = not keys and self._needs_flag  # an empty cluster beside another
         try:
             restored = self._restore(target)
         except AmbiguousError:
             self.counts["questions"] += 1
             assert self._needs_flag, "a location with one line of history needs a flag"
+        except ArchiveError as error:  # The other cluster may have ended before that time.
+            if not (is_ignored and target != LATEST and "is outside the archive" in str(error)):
+                raise
         else:
-            is_ignored = not keys and self._needs_flag  # an empty cluster beside another
             assert restored == keys or is_ignored, f"{target} gives another cluster's data"
             rivals = max(len(self._families), len(self._clusters_with_keys()))
             assert rivals <= 1, f"{target} is a guess"
