@@ -68,8 +68,8 @@ TASKS = {
     "Load and save": (
         Entry("load_save.imports", "import FILE", "write many keys from a file or a directory"),
         Entry("load_save.exports", "export [FILE]", "write keys to a file or a directory"),
-        Entry("load_save.secret_files", "encrypt", "print an encrypted value for a file"),
-        Entry("load_save.secret_files", "decrypt", "print the secret in a line of a file"),
+        Entry("secrets.encrypt_decrypt", "encrypt", "print an encrypted value for a file"),
+        Entry("secrets.encrypt_decrypt", "decrypt", "print the secret in a line of a file"),
     ),
     "Configure programs": (
         Entry("configure.exec", "exec PREFIX... -- COMMAND...",
@@ -150,9 +150,9 @@ TASKS = {
         Entry("access.issuers", "issuer add NAME URL", "accept an issuer's JWTs as tokens"),
         Entry("access.issuers", "issuer list", "list the trusted issuers", has_json=True),
         Entry("access.issuers", "issuer remove NAME", "stop accepting an issuer's JWTs"),
-        Entry("access.secrets", "keygen FILE", "create a key pair for encrypted values",
+        Entry("secrets.keygen", "keygen FILE", "create a key pair for encrypted values",
               is_local=True),
-        Entry("access.secrets", "reencrypt [PREFIX]", "encrypt secrets for new recipients"),
+        Entry("secrets.reencrypt", "reencrypt [PREFIX]", "encrypt secrets for new recipients"),
     ),
     "Install": (
         Entry("installation.install", "install --id NAME", "install a node as a systemd service",

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from anchor.client.encryption import encrypt
-from tests.cli.commands.secret_keys import SECRET, ann
+from tests.cli.commands.secrets.secret_keys import SECRET, ann
 from tests.cli.processes import COMMAND
 from tests.tui.pty_terminal import Terminal
 

@@ -1,1 +1,1 @@
-"""The subcommands that move keys between files and a cluster, and keep secrets in such files."""
+"""The subcommands that move keys between files and a cluster."""

@@ -19,13 +19,13 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.load_save.import_secrets import (
+from anchor.cli.commands.secrets.encrypt_decrypt import check_recipients
+from anchor.cli.commands.secrets.import_checks import (
     check_patterns,
     inspected,
     stored_value,
     warn_of_foreign_file,
 )
-from anchor.cli.commands.load_save.secret_files import check_recipients
 from anchor.cli.importer.readers import (
     FORMATS,
     ImportSource,

@@ -10,14 +10,14 @@ from functools import partial
 import pytest
 
 from anchor.cli import quick
-from anchor.cli.commands.access import secrets
+from anchor.cli.commands.secrets import reencrypt
 from anchor.client import DecryptionError
 from anchor.client.core.operations import Operations
 from anchor.client.editing import save_edit
 from anchor.client.encryption import decrypt, encrypt
 from anchor.conventions.text import ENCRYPTED_PREFIX, ENCRYPTION_MARKER
 from tests.backup.locations.keys import age_program
-from tests.cli.commands.secret_keys import SECRET, ann, bob, key, opened
+from tests.cli.commands.secrets.secret_keys import SECRET, ann, bob, key, opened
 from tests.cli.in_process import anchor, app, client, endpoint
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode
@@ -264,11 +264,11 @@ def test_edit_takes_the_configured_recipients_only_for_a_secret(shell, client, k
 
 def test_reencrypt_keeps_a_concurrent_write(anchor, client, app, key, ann, bob, monkeypatch):
     def save_late(*arguments):
-        monkeypatch.setattr(secrets, "save_edit", save_edit)
+        monkeypatch.setattr(reencrypt, "save_edit", save_edit)
         client.put(key, encrypt(b"rotated", [ann.public]), ttl=3600)
         return save_edit(*arguments)
 
-    monkeypatch.setattr(secrets, "save_edit", save_late)
+    monkeypatch.setattr(reencrypt, "save_edit", save_late)
     client.put(f"{app}host", "db1")
     done = anchor("reencrypt", app, ann.identity, bob.recipient)
     assert done.out == f"{key}\n1 value is re-encrypted\n"

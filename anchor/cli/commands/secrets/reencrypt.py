@@ -1,14 +1,13 @@
-"""The ``keygen`` and ``reencrypt`` subcommands, which decide who can read encrypted values."""
+"""The ``reencrypt`` subcommand, which changes who can read the secrets of a prefix or a file."""
 
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
-from functools import partial
-from pathlib import Path
+import stat
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.load_save.secret_files import check_recipients, reencrypt_files
+from anchor.cli.commands.secrets.encrypt_decrypt import check_recipients, plain_text
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     IDENTITY_OPTION,
@@ -17,26 +16,25 @@ from anchor.cli.options.options import (
     RECIPIENT_OPTIONS,
     Option,
 )
-from anchor.cli.parse.actions import LocalPlan, Plan, RunSubcommand
-from anchor.cli.parse.subcommands import (
-    CommandLine,
-    LocalSubcommand,
-    Subcommand,
-    Syntax,
-    inapplicable,
-)
+from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.remote.secret_lines import puts
 from anchor.cli.remote.secrets import decrypted, encrypted
-from anchor.cli.terminal.errors import describe_file_error, fail, print_error
+from anchor.cli.terminal.errors import SecretError, describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, PRECONDITION_FAILED, write_keys
-from anchor.cli.usage.help import Help
 from anchor.client import DecryptionError
 from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
-from anchor.client.encryption import new_key_pair
-from anchor.conventions.text import counted, is_encrypted
+from anchor.conventions.effects import Effect
+from anchor.conventions.text import counted, is_encrypted, printable
+from anchor.formats.ciphertext import Occurrence, find_values, replace_values
+from anchor.formats.directory import convert_directory
+from anchor.formats.text import Findings, ImportFormatError
+from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
+    from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
 
 _MAX_ATTEMPTS = 10
@@ -46,32 +44,9 @@ _FILE_OPTION = Option(
 )  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
-class RunKeygen(LocalPlan):
-    """Create a key pair."""
-
-    file: Path
-
-
-def run(plan: RunKeygen) -> int:
-    """Write the identity to a new private file, and print its recipient."""
-    identity, recipient = new_key_pair()
-    try:
-        with open(plan.file, "xb", opener=partial(os.open, mode=0o600)) as file:
-            file.write(f"# public key: {recipient}\n{identity}\n".encode())
-            file.flush()
-            os.fsync(file.fileno())
-    except FileExistsError:
-        return fail("keygen", f"{plan.file} exists, and may hold a key; name a new file", ERROR)
-    except OSError as error:
-        return fail("keygen", describe_file_error(error), ERROR)
-    print(recipient, flush=True)
-    return OK
-
-
 def reencrypt(client: Client, plan: RunSubcommand) -> int:
     """Encrypt the secrets of a prefix or a file for new recipients, and print where they are."""
-    code = reencrypt_files(plan) if "file" in plan.options else _reencrypt_prefix(client, plan)
+    code = _reencrypt_files(plan) if "file" in plan.options else _reencrypt_prefix(client, plan)
     if code == OK and not _is_recipient(plan):
         print_error(
             "warning: your identity is not among the new recipients, so you can no longer decrypt "
@@ -124,10 +99,60 @@ def _reencrypt_key(client: Client, plan: RunSubcommand, key: bytes) -> bool:
     raise EditConflictError("another client keeps rewriting the key; run it again", stored)
 
 
-def _parse_keygen(line: CommandLine) -> Plan:
-    if len(line.operands) != 1 or line.operands[0] in {"", "-"}:
-        line.problems.append("keygen: usage: keygen FILE")
-    return line.usage_errors() if line.problems else RunKeygen(Path(line.operands[0]))
+def _reencrypt_files(plan: RunSubcommand) -> int:
+    """Encrypt the values in ``--file`` for new recipients. Write only if all of them decrypt."""
+    subject, contents, count = "reencrypt --file", {}, 0
+
+    def convert(occurrence: Occurrence) -> bytes:
+        return encrypted(plan, b"", plain_text(plan, occurrence))
+
+    try:
+        for path, content in _read_files(plan.options["file"]):
+            try:
+                if found := len(list(find_values(content))):
+                    contents[path], count = replace_values(content, convert), count + found
+            except (SecretError, ValueError) as error:
+                return fail(subject, Effect.NONE.explain(f"{path}: {error}", "written"), ERROR)
+        for path, content in contents.items():
+            _replace_file(path.resolve(), content)
+            print(printable(str(path)), flush=True)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        return fail(subject, describe_file_error(error), ERROR)
+    except ImportFormatError as error:
+        return fail(subject, str(error), ERROR)
+    if not count:
+        return fail(subject, f"{plan.options['file']} has no encrypted value", NOT_FOUND)
+    print(f"{counted(count, 'value is', 'values are')} re-encrypted", flush=True)
+    return OK
+
+
+def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
+    """Yield a file, or those that ``import`` reads in a directory, each once."""
+    if not root.is_dir():
+        if not stat.S_ISREG(root.stat().st_mode):
+            raise ImportFormatError(f"{root} is not a regular file, so it cannot be replaced")
+        yield root, root.read_bytes()
+        return
+    findings, seen = Findings(), set()
+    for name, content in puts(convert_directory(root, findings)):
+        path = root / os.fsdecode(name)
+        if path.resolve() not in seen:
+            seen.add(path.resolve())
+            yield path, content
+    for warning in findings.warnings:
+        print_error(f"warning: {warning}")
+
+
+def _replace_file(path: Path, content: bytes) -> None:
+    """Replace a file atomically. It keeps its mode, and its owner if the user may set that."""
+    status = path.stat()
+    with atomic_write(path) as file:
+        with suppress(PermissionError):
+            os.fchown(file.fileno(), status.st_uid, status.st_gid)
+        os.fchmod(file.fileno(), stat.S_IMODE(status.st_mode))
+        file.write(content)
 
 
 def _check_reencrypt(line: CommandLine) -> Iterator[str]:
@@ -139,16 +164,6 @@ def _check_reencrypt(line: CommandLine) -> Iterator[str]:
 
 
 SUBCOMMANDS = {
-    "keygen": LocalSubcommand(
-        _parse_keygen,
-        Help(
-            "keygen FILE", "create a key pair for encrypted values",
-            examples=("anchor.pyz keygen key.txt >> recipients.txt",), page="secrets",
-            details="Writes the private key, for --identity, to a new file that only you can "
-            "read. Prints the public key, for --recipient or --backup-recipient.",
-        ),
-        Syntax(takes_path=True), misplaced=inapplicable("keygen"),
-    ),
     "reencrypt": Subcommand(
         reencrypt, (0, 1),
         "The recipients replace the earlier ones. Plain values and the history stay as they are. "

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 
 from anchor.client.encryption import encrypt
-from tests.cli.commands.secret_keys import SECRET, ann, bob, key, opened
+from tests.cli.commands.secrets.secret_keys import SECRET, ann, bob, key, opened
 from tests.cli.in_process import anchor, app, client, endpoint
 from tests.cli.processes import run
 

@@ -1,31 +1,23 @@
-"""``encrypt``, ``decrypt`` and ``reencrypt --file``, which need no cluster."""
+"""The ``encrypt`` and ``decrypt`` subcommands, which need no cluster."""
 
 from __future__ import annotations
 
 import os
-import stat
 import sys
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from anchor.cli.options.options import IDENTITY_OPTION, RECIPIENT_OPTIONS
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
-from anchor.cli.remote.secret_lines import puts
 from anchor.cli.remote.secrets import decrypted, encrypted
-from anchor.cli.terminal.errors import SecretError, describe_file_error, fail, print_error
+from anchor.cli.terminal.errors import fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, USAGE, write
 from anchor.client import DecryptionError
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
-from anchor.conventions.effects import Effect
-from anchor.conventions.text import counted, is_encrypted, printable
-from anchor.formats.ciphertext import Occurrence, find_values, replace_values
-from anchor.formats.directory import convert_directory
-from anchor.formats.text import Findings, ImportFormatError
-from anchor.system.fsync import atomic_write
+from anchor.conventions.text import counted, is_encrypted
+from anchor.formats.ciphertext import Occurrence, find_values
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
     from anchor.cli.parse.actions import RunSubcommand
 
@@ -58,44 +50,15 @@ def decrypt(plan: RunSubcommand) -> int:
             found = f"standard input has {counted(len(values), 'encrypted value')}"
             advice = "pass exactly one, as in: grep NAME FILE | anchor.pyz decrypt"
             return fail("decrypt", f"{found}; {advice}", ERROR if values else NOT_FOUND)
-        plain = _plain_text(plan, values[0])
+        plain = plain_text(plan, values[0])
     except ValueError as error:
         return fail("decrypt", str(error), ERROR)
     write(plain + b"\n" if sys.stdout.isatty() else plain)
     return OK
 
 
-def reencrypt_files(plan: RunSubcommand) -> int:
-    """Encrypt the values in ``--file`` for new recipients. Write only if all of them decrypt."""
-    subject, contents, count = "reencrypt --file", {}, 0
-
-    def convert(occurrence: Occurrence) -> bytes:
-        return encrypted(plan, b"", _plain_text(plan, occurrence))
-
-    try:
-        for path, content in _read_files(plan.options["file"]):
-            try:
-                if found := len(list(find_values(content))):
-                    contents[path], count = replace_values(content, convert), count + found
-            except (SecretError, ValueError) as error:
-                return fail(subject, Effect.NONE.explain(f"{path}: {error}", "written"), ERROR)
-        for path, content in contents.items():
-            _replace_file(path.resolve(), content)
-            print(printable(str(path)), flush=True)
-    except BrokenPipeError:
-        raise
-    except OSError as error:
-        return fail(subject, describe_file_error(error), ERROR)
-    except ImportFormatError as error:
-        return fail(subject, str(error), ERROR)
-    if not count:
-        return fail(subject, f"{plan.options['file']} has no encrypted value", NOT_FOUND)
-    print(f"{counted(count, 'value is', 'values are')} re-encrypted", flush=True)
-    return OK
-
-
-def _plain_text(plan: RunSubcommand, occurrence: Occurrence) -> bytes:
-    """Raises ValueError, which names the line."""
+def plain_text(plan: RunSubcommand, occurrence: Occurrence) -> bytes:
+    """Decrypt a value in a file. Raises ValueError, which names the line."""
     try:
         if is_encrypted(occurrence.value):
             return decrypted(plan, b"", occurrence.value)
@@ -105,33 +68,6 @@ def _plain_text(plan: RunSubcommand, occurrence: Occurrence) -> bytes:
     if plan.should_decrypt:
         reason += "; a value must be on one line"
     raise ValueError(f"cannot decrypt the value in line {occurrence.line}: {reason}")
-
-
-def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
-    """Yield a file, or those that ``import`` reads in a directory, each once."""
-    if not root.is_dir():
-        if not stat.S_ISREG(root.stat().st_mode):
-            raise ImportFormatError(f"{root} is not a regular file, so it cannot be replaced")
-        yield root, root.read_bytes()
-        return
-    findings, seen = Findings(), set()
-    for name, content in puts(convert_directory(root, findings)):
-        path = root / os.fsdecode(name)
-        if path.resolve() not in seen:
-            seen.add(path.resolve())
-            yield path, content
-    for warning in findings.warnings:
-        print_error(f"warning: {warning}")
-
-
-def _replace_file(path: Path, content: bytes) -> None:
-    """Replace a file atomically. It keeps its mode, and its owner if the user may set that."""
-    status = path.stat()
-    with atomic_write(path) as file:
-        with suppress(PermissionError):
-            os.fchown(file.fileno(), status.st_uid, status.st_gid)
-        os.fchmod(file.fileno(), stat.S_IMODE(status.st_mode))
-        file.write(content)
 
 
 def check_recipients(line: CommandLine) -> Iterator[str]:

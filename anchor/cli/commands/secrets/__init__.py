@@ -1,0 +1,1 @@
+"""The subcommands for encrypted values, and what ``import`` does with secrets."""

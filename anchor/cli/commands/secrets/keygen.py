@@ -1,0 +1,58 @@
+"""The ``keygen`` subcommand, which creates an identity and its recipient."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from anchor.cli.parse.actions import LocalPlan, Plan
+from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax, inapplicable
+from anchor.cli.terminal.errors import describe_file_error, fail
+from anchor.cli.terminal.output import ERROR, OK
+from anchor.cli.usage.help import Help
+from anchor.client.encryption import new_key_pair
+
+
+@dataclass(frozen=True, slots=True)
+class RunKeygen(LocalPlan):
+    """Create a key pair."""
+
+    file: Path
+
+
+def run(plan: RunKeygen) -> int:
+    """Write the identity to a new private file, and print its recipient."""
+    identity, recipient = new_key_pair()
+    try:
+        with open(plan.file, "xb", opener=partial(os.open, mode=0o600)) as file:
+            file.write(f"# public key: {recipient}\n{identity}\n".encode())
+            file.flush()
+            os.fsync(file.fileno())
+    except FileExistsError:
+        return fail("keygen", f"{plan.file} exists, and may hold a key; name a new file", ERROR)
+    except OSError as error:
+        return fail("keygen", describe_file_error(error), ERROR)
+    print(recipient, flush=True)
+    return OK
+
+
+def _parse_keygen(line: CommandLine) -> Plan:
+    if len(line.operands) != 1 or line.operands[0] in {"", "-"}:
+        line.problems.append("keygen: usage: keygen FILE")
+    return line.usage_errors() if line.problems else RunKeygen(Path(line.operands[0]))
+
+
+SUBCOMMANDS = {
+    "keygen": LocalSubcommand(
+        _parse_keygen,
+        Help(
+            "keygen FILE", "create a key pair for encrypted values",
+            examples=("anchor.pyz keygen key.txt >> recipients.txt",), page="secrets",
+            details="Writes the private key, for --identity, to a new file that only you can "
+            "read. Prints the public key, for --recipient or --backup-recipient.",
+        ),
+        Syntax(takes_path=True), misplaced=inapplicable("keygen"),
+    ),
+}  # fmt: skip
