@@ -16,13 +16,14 @@ image:
   repository: anchor         # the name from `docker build -t anchor examples/docker`
   tag: latest                # use a version tag, or `helm upgrade` restarts nothing
   pullPolicy: IfNotPresent
-imagePullSecrets: []         # [{name: NAME}]
+imagePullSecrets: []         # [{name: NAME}]; image.pullSecrets is added to these
 
 # Objects are named after the release. Set these only at the install: a new name gets new volumes.
 nameOverride: ""             # names them RELEASE-NAME
 fullnameOverride: ""         # names them NAME
 
-# For `condition: anchor.enabled` in a chart that depends on this one.
+# For `condition: anchor.enabled` in a chart that depends on this one. The values below `global` are
+# ignored.
 enabled: true
 
 # Node flags without the dashes (`anchor.pyz help flags`), such as {quota-bytes: 4GiB}. A change
@@ -80,7 +81,8 @@ tolerations: []
 affinity: {}                 # podAntiAffinity applies only to the members
 priorityClassName: ""
 
-# Other pod spec fields, such as {serviceAccountName: NAME}, except containers and volumes.
+# Other pod spec fields, such as {serviceAccountName: NAME}, except containers and volumes. The fields
+# of pod.securityContext override those of podSecurityContext.
 pod: {}
 
 # Only members can reach the peer port. `clients` restricts the client port; [] allows every source.

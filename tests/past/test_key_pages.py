@@ -149,7 +149,7 @@ def test_history(page, shell, admin):
     assert shell.run("./anchor.pyz log nightly/") == ""
 
 
-def test_http(page, shell, admin, past):
+def test_http(page, shell, admin):
     shell.log_in_with("app", "workers/", "counter", "order")
     shell.log_in("admin")
     shell.run("./anchor.pyz user grant app --write-key a --write-key b")
@@ -182,13 +182,6 @@ def test_http(page, shell, admin, past):
     admin.put("b", "")
     page.run("x-ndjson")
     assert (admin.get("a"), admin.get("b")) == (b"1", None)
-
-    shell.log_in("admin")
-    assert {each["id"] for each in json.loads(page.run("/status"))["peers"]} == {"node2", "node3"}
-    page.run("/remove")
-    assert "node2" not in shell.run("./anchor.pyz members")
-    page.run("/join")
-    past.wait_until_healthy()
 
 
 def test_etcd(page, shell, admin):

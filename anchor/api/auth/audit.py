@@ -7,6 +7,14 @@ except reads also go to ``/events``, and denials are counted in ``/metrics``.
 Each administrative action has its own record. Of equal logins, reads and denials, only the first is
 recorded at once, followed by a count each minute. Denials need no credentials, so their length and
 number are limited too. Tokens are redacted, even where a client sent one as a name.
+So are the credentials and the query of a key that looks like a URL.
+
+Two kinds of record have no client as their author. A node records the administrator's token when
+it activates it, as the user ``secure admin``. While authorization is on, every member records a
+node that joins, moves or returns with a new data directory, also when the member catches up.
+
+``/events`` keeps the last 200 records of each kind until a restart, and only the first part of a
+record that is split.
 """
 
 from __future__ import annotations

@@ -4,7 +4,9 @@ Authorization passes the requests that it allows to the parts in this module, in
 the node. They therefore see every API and fast path, no denied request, and only the ranges that
 the caller may read. Without the flag, none of them is created.
 
-A record names the audited part of the requested range, whether or not it holds any keys.
+A record names the audited part of the requested range, whether or not it holds any keys, and
+even if the request fails later. A request that reads in several steps can count more than once.
+If a request reads more than 16 ranges, they can share one record.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 The leader fetches them every five minutes. Any node fetches them when a token names an unknown key,
 and repeats a fetch that has failed, so that the failure that it reports is always current. A failed
-fetch keeps the old keys.
+fetch keeps the old keys, and is repeated after 30 s. Tokens cause at most one fetch in 10 s for
+each issuer, and a request waits up to 3 s for it. A node starts without waiting for an issuer.
 
 Downloads have their own threads, each with its own event loop and resolver. A slow issuer or name
 server therefore takes neither the node's event loop nor the threads that write to its disk.

@@ -7,6 +7,11 @@ process share its runs, so that a person logs in only once.
 A JWT is replaced just before it expires, because a node logs each rejection as a warning. If the
 clocks differ, the rejection still replaces it. As with a token file, the last token stays in use
 while the command fails.
+
+If the first run fails, the request fails. A later run is repeated every second until the request's
+timeout. The request also fails if a node rejects the replacement within a second. No message shows
+the command's standard output. On a terminal, a subcommand's first run does not count against
+``--timeout``. Later runs do, and so do those of the Python clients.
 """
 
 from __future__ import annotations

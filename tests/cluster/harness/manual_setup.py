@@ -19,15 +19,20 @@ from tests.cluster.processes import ROOT, Cluster, command
 def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
     """Run the setup commands of the manual's security page, with free ports and extra ``flags``.
 
+    The nodes start one by one instead of with ``--cluster``, so that a test can control each.
     Requests to the yielded nodes use the administrator's token.
     """
     setup, usage = map(str.splitlines, shell_blocks("security", "Trying it on one machine"))
     cluster = Cluster(directory / "data", 3)
     environ = shell_environment(directory, cluster)
     try:
-        create_certificates, *start_commands = setup
+        create_certificates, start_all = setup
+        assert start_all == "./anchor.pyz --cluster 3 --secure ./secure"
         subprocess.run(["sh", "-c", create_certificates], cwd=directory, env=environ, check=True)
-        for node, line in zip(cluster.nodes, start_commands, strict=True):
+        for number, node in enumerate(cluster.nodes, 1):
+            name = node.node_id
+            peers = "--peers localhost:7001" if number > 1 else ""
+            line = f"./anchor.pyz --id {name} --port 700{number} --secure ./secure/{name} {peers}"
             make_secure(node, directory / "secure", *flags)
             extra_flags = shlex.join(["--http-port", str(node.http_port), *flags])
             arguments = arguments_of(f"{with_ports_of(cluster, line)} {extra_flags}")
