@@ -5,6 +5,11 @@
 ``licenses/``       the licences of CPython and those libraries
 
 ``anchor_runtime.py`` explains how the parts find each other.
+
+``header.sh`` copies ``runtime/`` to ``runtime_HASH/`` in the cache, and verifies its SHA-256 after
+a change or a boot. A shell changes the environment, so the script saves it and the launcher
+restores it. The interpreter runs in Python's UTF-8 mode in every locale. CA certificates, terminfo
+and time zones are the host's. Without ``/proc``, a child needs the cache.
 """
 
 from __future__ import annotations

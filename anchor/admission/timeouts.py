@@ -12,6 +12,8 @@ deferred until 1.2 s. If its client is still there, it runs, and its flow is not
 for 5 s. If all clients leave, the flow may queue for only 0.2 s. That allowance grows until a few
 requests repeat the test, about every 4 s. If the clients of one flow have different timeouts, the
 longest one counts, so refusals begin about 5 s later and more requests time out.
+
+The node learns only from losses, so the first timeouts of an overload over HTTP are not prevented.
 """
 
 from __future__ import annotations

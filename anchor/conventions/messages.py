@@ -1,4 +1,10 @@
-"""The message that a write may carry, and the ID of a run at its end."""
+"""The message that a write may carry, and the ID of a run at its end.
+
+``import``, ``del --prefix``, ``undo`` and ``revert`` append the line ``Anchor-Run: ID`` to the
+message of each batch, so that ``undo --run`` can select their changes. ``/history`` returns the ID
+in the field ``run``. A message too long to include the line is stored whole, and its hash serves as
+the ID. Runs with the same such message are indistinguishable.
+"""
 
 from __future__ import annotations
 

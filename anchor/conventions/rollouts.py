@@ -18,6 +18,10 @@
     host writes that pause itself. See :mod:`anchor.agent.delivery.rollout.health`.
 
 The values are JSON. They never hold a key's value, to which their readers may have no right.
+
+The probation is below ``proven/`` because older nodes accept those keys when the quota is full.
+``exec``, ``sync`` and each template's name are different kinds of host, because a host that ignores
+a key proves nothing about its value.
 """
 
 from __future__ import annotations

@@ -14,6 +14,10 @@ not finished, so a member whose state was replaced starts again. Nothing is stor
 after a restart, the next request repeats it.
 
 Cached results of writes hold no values. RocksDB's manifests and info logs hold only keys.
+
+A compaction keeps the record of its own revision, with the values that it replaced. If no later
+entry exists, the erasure makes one: it creates and deletes the empty key ``ERASURE_KEY``. Watchers
+of all keys see that key, and the quota does not apply to it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The names of users, the identities in certificates, and the files of a certificate directory."""
+"""The names of users, the identities in certificates, and the files of a certificate directory.
+
+A user or role name is percent-encoded in URLs, login tokens and certificate URIs. A user whose name
+needs that requires protocol 7.
+"""
 
 from __future__ import annotations
 

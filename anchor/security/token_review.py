@@ -1,4 +1,10 @@
-"""Finds the tokens that an operator should replace or revoke."""
+"""Finds the tokens that an operator should replace or revoke.
+
+From protocol 7 on, a token's *origin* says whether the cluster was open when it was created.
+``doctor`` also names an older token, which has none, if ``auth enable`` is in effect or if it
+predates the first administrator token of ``--secure``. ``auth enable`` revokes no token, because
+clients may have received theirs in preparation.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Keeps a target in step with the keys, in a thread of its own."""
+"""Keeps a target in step with the keys, in a thread of its own.
+
+It compares the desired content with the actual one instead of handling single events, so a restart,
+a compaction or a lost event needs no code of its own.
+"""
 
 from __future__ import annotations
 

@@ -4,6 +4,9 @@ The main thread decides when the command stops, and only a signal makes it do so
 requests to the cluster have their own threads, so neither their delays nor their errors reach it.
 
 In the foreground of a terminal, Ctrl-C reaches the command directly, and leaves no time to drain.
+
+The key is removed as soon as the command exits. After a stop signal, the agent waits 2 s for the
+removal, and then drains anyway. If the removal succeeds during the drain, the drain starts again.
 """
 
 from __future__ import annotations

@@ -15,6 +15,9 @@ keys.
 - Idempotency keys are scoped to their user, so different users may choose the same key. While the
   cluster is permissive they are global, as without authentication. Each write therefore also
   carries the digest for the other mode, under which an earlier attempt may have been recorded.
+
+A revocation first catches up with the leader. A numbered write does not, and notices a key that
+another user has attached within ``RECHECK_SECONDS``.
 """
 
 from __future__ import annotations

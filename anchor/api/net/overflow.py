@@ -6,6 +6,10 @@ share an address, behind a proxy or on loopback, so a connection that
 (``connections.py``). It may do its TLS handshake and send one request. If that names a user who
 holds little, the connection is admitted. If it is a probe, it is served, and the connection is
 closed. Any other request is rejected.
+
+A new overflow connection replaces the oldest if there are too many. Under a low limit on open
+files, they and the reserve take at most a quarter of the files that the connections leave. With
+``ulimit -n 1024``, that makes 512 connections, a reserve of 64, and 32 overflow connections.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ The end of a TCP stream is ambiguous: the client has either closed its socket, o
 half, as ``nc -N`` and ``socat`` do. The time tells them apart. A half-close follows the request at
 once, whereas a client that gives up has waited first. The kernel has those times even if the node
 was busy or paused. Nothing here consumes input, which could be a pipelined request.
+
+In case of doubt the request runs, for example if its timeout was very short, or if its client ended
+TLS before the node read it.
 """
 
 from __future__ import annotations

@@ -15,6 +15,11 @@ writes its own only after its gap record, which makes restores start from a late
 
 A node that has restarted knows only the state's newest digest. That serves where the marker's
 entry is still the last, as in an idle cluster, even if the log is empty after a snapshot.
+
+If the log has dropped the entries to compare, a node may record a gap instead of starting a
+timeline. Points before that gap then restore the abandoned history. If the marker is damaged,
+cannot be overwritten or has no fingerprint, the node may even continue the abandoned history's
+archive. Later points then fail to restore until the next full backup.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """The process that restores one entry of a timeline, and compares the digest with the cluster's.
 
 Without the key or without space, it checks only the chain, the format and the checksums.
+
+It restores the newest full backup and the segments after it to ``restore-check`` in the data
+directory, and gives up before it would take the reserve of free space.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ longest wait leaves about 3 of the promised 10 seconds for the upload itself.
 
 A node that is behind the leader waits longest. It would otherwise keep advancing the archive with
 old entries, and the nodes that have the new ones would never step in.
+
+With a local directory on each node, the later nodes take full backups less often
+(:mod:`anchor.backup.scheduled.assignment`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Checks encrypted objects without their key."""
+"""Checks encrypted objects without their key.
+
+An object without a recorded checksum is read all the same. It fails if it is empty, lacks a valid
+age header, has an impossible length or has a run of zeros. Only the key would show other damage.
+``snapshot info`` without ``--identity`` applies the same checks.
+"""
 
 from __future__ import annotations
 

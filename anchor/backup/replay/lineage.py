@@ -14,6 +14,10 @@ Ordinary backups do not show whether their cluster has stopped, so nothing follo
 Earlier releases recorded less. There the clocks count, but only if the parents or revisions give
 the same order. A timeline that has lost its full backups still takes part, so that an abandoned one
 never stands in for it.
+
+A node needs up to 10 s to notice a clone of its cluster, and until then both name the same
+timeline. A restore therefore waits briefly if a timeline has just begun, to see whether its
+relatives still run.
 """
 
 from __future__ import annotations

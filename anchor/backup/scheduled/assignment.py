@@ -7,6 +7,10 @@ In a shared directory the nodes also see when backups stop arriving for any othe
 second voter then takes one after two intervals, and the third after three. They wait while
 another node's first attempt is making progress; otherwise all nodes would start at once whenever
 a backup takes longer than the interval.
+
+S3 and the location of an archive always count as shared. A node treats any other directory as
+shared only after it has seen another node's backup there since its own start. The schedule is
+derived from the existing backups, so a restart does not trigger one.
 """
 
 from __future__ import annotations

@@ -6,6 +6,9 @@ that wrote the marker uploads. If it has other recipients than its predecessor, 
 last entry that the predecessor may have uploaded.
 
 The current keys restore the latest point if the newest backup is for them, and includes that entry.
+
+Otherwise the node that uploads takes a full backup at once. Without continuous backup, the first
+voter that is up does.
 """
 
 from __future__ import annotations

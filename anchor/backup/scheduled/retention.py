@@ -7,6 +7,10 @@ dates and the other nodes' ``--backup-keep`` therefore cannot affect it.
 Only a backup that was taken without continuous backup has no index in its name. It keeps the
 segments from its date on, and all segments if that date is evidently wrong. That also removes an
 archive in due course after continuous backup was switched off.
+
+If the clock is set back, correct backups appear to be dated in the future (:mod:`.listing`).
+Without an archive, each new backup then replaces a recent one instead of the oldest. After a
+restart, the node no longer recognizes a misdated backup whose date has passed.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 A connection that a load balancer or firewall dropped silently looks like a slow response. So the
 client does not give up on a silent connection, but hedges: it also sends the request on a new
 connection, if that is safe, and takes the first conclusive response.
+
+The client sends no copy of a long poll or a membership change, and none to a node without a leader.
+If a node refuses the copy of a write, that says nothing about the original. A write whose original
+was dropped and whose copy was refused therefore ends in ``CommitUnknown``.
 """
 
 from __future__ import annotations

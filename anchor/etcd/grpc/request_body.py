@@ -1,4 +1,9 @@
-"""The body of a request: its declared length, its messages, and their gzip compression."""
+"""The body of a request: its declared length, its messages, and their gzip compression.
+
+As in etcd, an oversized request of up to 2 MiB gets ``request is too large`` after its last byte. A
+larger one, or a call that is rejected for its headers, gets its status at once, followed by
+``RST_STREAM(NO_ERROR)``. HAProxy 2.6 may forward only the reset.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,11 @@
 Most of these calls need one request to the store and have a short response. The event loop submits
 them and sends the response without a greenlet. A call gets a greenlet afterwards if its response
 turns out to be long. Invalid calls, and those that need several requests, go to ``kv.py``.
+
+A call also continues on a greenlet if it names a revision or runs a nested transaction, or if a
+denial must be confirmed. Its ranges then need no second read index. Calls that are likely to be
+long start on a greenlet: counts, large pages, and ranges that were long a moment ago. A response
+above 8 KiB that cannot be sent at once goes to a greenlet too, which reserves its memory.
 """
 
 from __future__ import annotations

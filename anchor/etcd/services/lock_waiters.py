@@ -10,6 +10,11 @@
    call has acquired. It is retried in the background until the node has a leader again.
 4. A repeated call deletes the key only while another key is ahead of it, because the earlier call
    may still be waiting.
+
+The client must keep its lease alive while it waits. A call outlasts a change of leader, unless it
+has ``hasleader`` metadata and the node stays without one. If the node fails, the key may stay, and
+a call on another node with the same lease keeps its position. If the user loses read permission,
+the call fails, and the key stays until its lease ends.
 """
 
 from __future__ import annotations

@@ -11,6 +11,13 @@ and replay the history once the client has read the queue. Up to four greenlets 
 - one sends periodic progress notifications, if a watch asks for them.
 
 A stream can have very many watches, so the loops over them yield, including the one that ends it.
+
+A progress notification says that a watch has received every event up to a revision. The node sends
+it from its own state, without asking the leader. A client can always resume from it if
+``--watch-progress-interval`` is below ``--history``.
+
+As in etcd, a stream with a bad token stays open and rejects each watch. The JSON gateway rejects
+the first watch and ends the response.
 """
 
 from __future__ import annotations

@@ -8,6 +8,10 @@ The snapshot is compacted at its revision: it has each key's current version, an
 that revision, which a watch that starts there must see. A key's sub-revision is its position in key
 order. Sessions become leases. A key with a TTL gets a lease for its remaining time, which it shares
 with the keys that expire at about the same time. ``embedded.py`` adds what etcd has no place for.
+
+The index takes about 25 bytes per key plus the key itself, and goes to a temporary file in the data
+directory if it is large. If disk space is so low that no history is kept, the restored etcd starts
+one revision later.
 """
 
 from __future__ import annotations

@@ -12,6 +12,9 @@ of them is evicted. A refused request evicts nothing, so a client that leaks lea
 once it has reached the limit.
 
 Before protocol 7, a request has no client, and evicts any session that has no keys.
+
+A lease from before protocol 7 is protected after the upgrade, and counts for its owner, or else for
+``unknown``.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ new *run*. Times never decrease within a run, so a run can be searched by bisect
 
 Times are Unix times in microseconds, because a client can write, read its clock and write again
 within one millisecond. Neither the order of changes nor expiry depends on them.
+
+A time that the clock showed twice means the later occurrence, and a time that it skipped means the
+state before the jump. Only a revision reaches the other states.
 """
 
 from __future__ import annotations

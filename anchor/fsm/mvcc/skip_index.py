@@ -6,6 +6,12 @@ records lie behind the purged ones, where earlier releases neither read them nor
 
 The state machine remembers the last revision that may have changed a permanent key. The span since
 then is *open*, and is written with the applied state. The next such change closes it.
+
+A closed span has the key ``g``, ``ff`` and its last revision. It is written with the history record
+that closes it, and trimmed with its own last record. The open span has the key ``g``, ``ff``,
+``ff``. The value of both is ``01``, the revision before the span and its last revision (8 bytes
+each). Spans are part of snapshots, but not of the digest or the history's size. A history record
+that changes both kinds of key is read whole.
 """
 
 from __future__ import annotations

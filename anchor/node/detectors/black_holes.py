@@ -12,6 +12,9 @@ A follower that cannot forward large writes to the leader is not ready. It asks 
 its own paths, because the leader may never receive an entry that would reveal them.
 
 Stepping down and not campaigning are always safe, so a wrong result costs at most an election.
+
+Nothing is detected before the first large message. If only a minority is out of the leader's reach,
+those followers become stalled (:mod:`anchor.node.monitoring.apply_stall`).
 """
 
 from __future__ import annotations

@@ -12,6 +12,13 @@ from a majority cost an election, so a probe that times out does not count in tw
   once the accept backlog of a paused process is full.
 
 ``LeaderProbe`` uses no greenlets or clocks, so the simulation runs it too.
+
+A local error, such as a lack of files, ports or a route, says nothing about the leader and is
+ignored. So is a timeout while the leader's bytes still arrive on a congested link. After an outage
+of the whole network, a pre-vote can be faster than the probe that would have ended the alarm.
+
+A proxy accepts connections for a dead leader too. After the end of a stream, a connection that is
+closed at once therefore counts as refused. If the proxy keeps it open, the random timeout applies.
 """
 
 from __future__ import annotations

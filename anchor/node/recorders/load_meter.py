@@ -20,6 +20,17 @@ weight ``1 / p``, which makes every sum an unbiased estimate (the Horvitz-Thomps
 
 The interval doubles with each ``_DEBT_PER_DOUBLING`` samples of debt. It therefore settles where
 samples are taken as fast as the budget refills, and needs no estimate of the request rate.
+
+What counts
+===========
+
+Requests of every API count when they end, even if they fail. Each key of a transaction or import
+counts as one request. Sessions, leases, etcd's watches and locks, and requests without valid
+credentials count only for their client. Monitoring, administration and the events of a watch do not
+count. The bytes of a write are its value, and those of a read are its response.
+
+A watcher is listed while it has unsent changes, so a client that stops reading appears once its
+socket buffers are full.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Only a request that names its ``requester`` is dropped. A read names it if it serves nothing but the
 response. Other reads may precede a release or a revocation, which must run without its client too.
+
+Logins are dropped too. So are puts, lease grants and transactions without deletions, as long as no
+leader has received them. Deletions, renewals, revocations and imports always run. A transaction
+whose client has gone skips the remaining reads of its response.
 """
 
 from __future__ import annotations

@@ -25,6 +25,9 @@ These rules keep the padding harmless:
    makes the older log obsolete (``has_padded_older_log``).
 
 :mod:`.tails` tells padding from the remains of a torn write.
+
+RocksDB's recycled logs would save the flush too, but they need a weaker recovery mode and a new
+format.
 """
 
 from __future__ import annotations
