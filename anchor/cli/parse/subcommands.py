@@ -68,6 +68,8 @@ TASKS = {
     "Load and save": (
         Entry("load_save.imports", "import FILE", "write many keys from a file or a directory"),
         Entry("load_save.exports", "export [FILE]", "write keys to a file or a directory"),
+        Entry("load_save.environments", "copy SOURCE TARGET [NAME...]",
+              "copy settings to another prefix"),
         Entry("secrets.encrypt_decrypt", "encrypt", "print an encrypted value for a file"),
         Entry("secrets.encrypt_decrypt", "decrypt", "print the secret in a line of a file"),
     ),
@@ -87,8 +89,8 @@ TASKS = {
     "See and undo changes": (
         Entry("changes.history", "log [PREFIX]", "show who changed which keys, and when",
               has_json=True),
-        Entry("changes.history", "diff [PREFIX] --from POINT",
-              "compare keys at two points in history", has_json=True),
+        Entry("changes.history", "diff [PREFIX] --from POINT | PREFIX PREFIX",
+              "compare two points in history, or two prefixes", has_json=True),
         Entry("changes.undo", "undo REVISION|FIRST-LAST", "take back a change"),
         Entry("changes.undo", "revert PREFIX --to POINT", "return a prefix to an earlier state"),
         Entry("changes.compact", "compact [--to POINT] [--erase]",
@@ -335,3 +337,16 @@ def check_name(line: CommandLine) -> Iterator[str]:
     """Reject an empty name, as every node would."""
     if line.operands[:1] == ("",):
         yield f"{line.subcommand}: the name is empty"
+
+
+def check_prefix_pair(line: CommandLine) -> Iterator[str]:
+    """Reject two prefixes whose keys would not correspond, such as ``staging/`` and ``prod``."""
+    prefixes = line.operands[:2]
+    for prefix in prefixes:
+        shown = printable(prefix, 80)
+        if not prefix:
+            yield f"{line.subcommand}: a prefix is empty"
+        elif prefix[-1].isalnum():
+            yield f"{shown}: would also match {shown}2/x; write the prefix as {shown}/"
+    if len(prefixes) == 2 and prefixes[0] == prefixes[1]:
+        yield f"{line.subcommand}: the two prefixes are the same"

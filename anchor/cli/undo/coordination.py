@@ -84,13 +84,17 @@ class SkippedKeys:
         if self.count <= _MAX_NAMED_KEYS:
             self._first.append(key)
 
+    @property
+    def names(self) -> str:
+        """The first keys, and the number of the others."""
+        more = f" and {self.count - _MAX_NAMED_KEYS} more" if self.count > _MAX_NAMED_KEYS else ""
+        return ", ".join(map(show_key, self._first)) + more
+
     def describe(self) -> str:
         """Return a sentence without its full stop."""
-        names = ", ".join(map(show_key, self._first))
-        more = f" and {self.count - _MAX_NAMED_KEYS} more" if self.count > _MAX_NAMED_KEYS else ""
         return (
             f"skipped {counted(self.count, 'key')} of instances, schedules, locks or rollouts "
-            f"({names}{more}); --include-coordination changes them too"
+            f"({self.names}); --include-coordination changes them too"
         )
 
 

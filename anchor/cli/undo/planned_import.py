@@ -1,4 +1,4 @@
-"""``import`` with ``--prefix``, ``--dry-run`` or ``--prune``: writes only what differs.
+"""``import`` with ``--prefix``, ``--dry-run`` or ``--prune``, and ``copy``: write what differs.
 
 The input is compared with the cluster at one revision. The differences become a plan, which is
 previewed, checked for conflicts and written like that of ``revert`` (:mod:`anchor.cli.undo`).
@@ -76,6 +76,10 @@ class Input:
                 self._offsets[key] = spool.tell()
                 spool.write(line + b"\n")
         self.keys = sorted(self._offsets)
+        self.prefix = renaming.new
+        findings = content.findings
+        self.lock_keys = set(renaming.apply(findings.lock_keys))
+        self.skipped_paths = tuple(renaming.apply(each + b"/" for each in findings.skipped_paths))
 
     def __getitem__(self, key: bytes) -> Wanted:
         self._spool.seek(self._offsets[key])
@@ -116,28 +120,36 @@ def import_changes(
     """
     prefix, prunes = os.fsencode(request.options.get("prefix", "")), "--prune" in request.switches
     renaming = Renaming(os.fsencode(request.options.get("strip-prefix", "")), prefix)
-    includes_all = "--include-coordination" in request.switches
-    with (
-        tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool,
-        Plan(includes_records=includes_all) as plan,
-    ):
+    with tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool:
         wanted = Input(content, renaming, spool)
         on_read()
-        skipped = tuple(renaming.apply(each + b"/" for each in content.findings.skipped_paths))
         _check_selection(wanted, renaming.old, prunes=prunes)
         if wanted.keys and prefix and "strip-prefix" not in request.options:
             is_export = content.is_json_lines or content.unit in {"element", "key"}
             _check_prefix(wanted.keys, prefix, is_export=is_export, prunes=prunes)
         if prefix and "--typed" in request.switches and not prunes:
             _warn_of_other_keys(wanted, client.items(prefix))
+        name = printable(request.operands[0], 100)
+        title = f"Import {'standard input' if name == '-' else name}"
+        title += f" into {printable(show_key(prefix), 100)}" if prefix else ""
+        return write_input(client, request, wanted, title, needs_confirmation=prunes)
+
+
+def write_input(
+    client: Client, request: RunSubcommand, wanted: Input, title: str, *, needs_confirmation: bool
+) -> int:
+    """Write the keys that differ, and return the exit code. Raises as ``import_changes`` does."""
+    prefix, prunes = wanted.prefix, "--prune" in request.switches
+    includes_all = "--include-coordination" in request.switches
+    with Plan(includes_records=includes_all) as plan:
         scope = prefix if prunes else commonprefix(wanted.keys) or prefix  # noqa: RUF071 - not paths
         entries = client.items(scope)
-        guard = ImportGuard(client, set(renaming.apply(content.findings.lock_keys)))
+        guard = ImportGuard(client, wanted.lock_keys)
         unchanged = made_permanent = 0
         kept_secrets = []
         for key, state, entry in wanted.beside(entries):
             if state is None:
-                if entry is None or not prunes or (key + b"/").startswith(skipped):
+                if entry is None or not prunes or (key + b"/").startswith(wanted.skipped_paths):
                     continue
                 if _is_spared_secret(entry, wanted, request):
                     kept_secrets.append(key)
@@ -151,13 +163,15 @@ def import_changes(
                 plan.add(key, state.value, entry, state.expiry)
                 made_permanent += bool(entry and entry.expires and not state.expiry)
         _warn_of_effects(made_permanent, kept_secrets)
-        wording = _wording(request, prefix, unchanged)
+        wording = _wording(request, title, unchanged)
         checker = (
             RevertChecker(client, plan, entries.revision, prefix)
             if prunes
             else UndoChecker(client, plan, entries.revision, wording.message)
         )
-        return carry_out(client, request, plan, checker, wording, needs_confirmation=prunes)
+        return carry_out(
+            client, request, plan, checker, wording, needs_confirmation=needs_confirmation
+        )
 
 
 def _is_spared_secret(entry: Entry, wanted: Input, request: RunSubcommand) -> bool:
@@ -236,15 +250,12 @@ def _check_prefix(keys: list[bytes], prefix: bytes, *, is_export: bool, prunes: 
         print_error(f"warning: the prefix does not end with /, so the keys become like {example}")
 
 
-def _wording(request: RunSubcommand, prefix: bytes, unchanged: int) -> Wording:
-    name = printable(request.operands[0], 100)
-    title = f"Import {'standard input' if name == '-' else name}"
-    title += f" into {printable(show_key(prefix), 100)}" if prefix else ""
+def _wording(request: RunSubcommand, title: str, unchanged: int) -> Wording:
     return Wording(
-        f"import {request.operands[0]}",
+        f"{request.subcommand} {request.operands[0]}",
         title + (f"\n{counted(unchanged, 'key is', 'keys are')} unchanged." if unchanged else ""),
         request.options.get("message") or title,
-        conflict="keys were changed during the import",
+        conflict=f"keys were changed during the {request.subcommand}",
         conflict_advice="run it again",
         resume_advice="run the same command again to finish",
     )

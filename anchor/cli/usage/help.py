@@ -131,11 +131,13 @@ def program_name(argv0: str) -> str:
 
 def overview(program: str, names_by_task: Mapping[str, Iterable[str]]) -> str:
     """Return the top-level ``--help`` text, which lists the first word of each subcommand."""
-    tasks = _format_columns(
+    rows = [
         (task, ", ".join(dict.fromkeys(name.split()[0] for name in names)))
         for task, names in names_by_task.items()
-    )
-    pages = _format_columns(_page_rows().items())
+    ]
+    left_width = max(map(len, names_by_task))
+    tasks = _format_columns(rows, left_width)
+    pages = _format_columns(_page_rows().items(), left_width)
     text = _OVERVIEW.format(program=program, subcommands=tasks, exit_codes=_EXIT_CODES, pages=pages)
     return text.rstrip()
 
@@ -167,14 +169,14 @@ def _format_options(options: Iterable[Option]) -> str:
     )
 
 
-def _format_columns(rows: Iterable[tuple[str, str]]) -> str:
+def _format_columns(rows: Iterable[tuple[str, str]], left_width: int = _LEFT_COLUMN_WIDTH) -> str:
     """Format two indented columns, and wrap the second."""
     return "\n".join(
         textwrap.fill(
             text,
             WIDTH,
-            initial_indent=f"  {left:<{_LEFT_COLUMN_WIDTH}}  ",
-            subsequent_indent=" " * (_LEFT_COLUMN_WIDTH + 4),
+            initial_indent=f"  {left:<{left_width}}  ",
+            subsequent_indent=" " * (left_width + 4),
             break_on_hyphens=False,
         )
         for left, text in rows

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.commands.changes.line_diff import CONTEXT_LINES, Edit, hunks
 from anchor.cli.terminal.printer import write_lines
-from anchor.conventions.text import counted
+from anchor.conventions.text import counted, is_encrypted
 from anchor.reports.lines import Style, encryption_labels, show_key
 
 if TYPE_CHECKING:
@@ -29,11 +29,38 @@ def write_differences(differences: Iterable[Difference]) -> Counter[str]:
     return counts
 
 
+def write_comparison(
+    differences: Iterable[Difference], first: bytes, second: bytes
+) -> Counter[str]:
+    """Write the differences between two prefixes, and return how many there are of each kind."""
+    counts: Counter[str] = Counter()
+    titles = f"--- {show_key(first)}", f"+++ {show_key(second)}"
+    kinds = {
+        "removed": f"only in {show_key(first)}",
+        "added": f"only in {show_key(second)}",
+        "changed": "different",
+    }
+    for difference in differences:
+        if not counts:
+            write_lines([(title, Style.HEADING)] for title in titles)
+        old, new = difference.old, difference.new
+        kind, lines = kinds[difference.type], value_lines(old, new)
+        if old and new and is_encrypted(old.value) and is_encrypted(new.value):
+            # Two encryptions of one secret differ, so the ciphertexts show nothing.
+            kind, lines = "encrypted in both", iter(())
+        counts[kind] += 1
+        heading = [(f"{kind}: {show_key(difference.key)}", Style.HEADING)]
+        expiring = (each.key for each in (old, new) if each and each.expires)
+        heading += ((f" ({show_key(key)} expires)", Style.FAINT) for key in expiring)
+        write_lines([heading, *lines])
+    return counts
+
+
 def summarize(counts: Counter[str]) -> str:
     """Return a summary such as ``3 keys differ: 1 added, 2 changed``."""
     if not counts.total():
         return "no keys differ"
-    parts = (f"{counts[each]} {each}" for each in ("added", "changed", "removed") if counts[each])
+    parts = (f"{count} {kind}" for kind, count in sorted(counts.items()))
     return f"{counted(counts.total(), 'key differs', 'keys differ')}: {', '.join(parts)}"
 
 

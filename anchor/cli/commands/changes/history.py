@@ -6,16 +6,17 @@ With ``--json`` they write JSON lines, with the fields of ``/history`` and ``/di
 from __future__ import annotations
 
 import json
+import os
 import sys
 from typing import TYPE_CHECKING
 
 from anchor.cli.archive import open_source
-from anchor.cli.commands.changes.diff_view import summarize, write_differences
+from anchor.cli.commands.changes.diff_view import summarize, write_comparison, write_differences
 from anchor.cli.commands.changes.history_start import note_archive, note_history_start
 from anchor.cli.commands.changes.log_view import BENCH_NAME, fold_bench, write_log
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option, switch
-from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.parse.subcommands import CommandLine, Subcommand, check_prefix_pair
 from anchor.cli.remote.history import (
     ARCHIVE_OPTIONS,
     RESTRICTED_NOTE,
@@ -44,7 +45,7 @@ LOG_OPTIONS = (
            "show only the newest N of those changes"),
 )  # fmt: skip
 DIFF_OPTIONS = (
-    point_option("from", "the old state (required)"),
+    point_option("from", "the old state (required with one prefix)"),
     point_option("to", "the new state (default: now)"),
 )
 EXACT_SWITCH = switch("exact", "treat PREFIX as one whole key")
@@ -75,7 +76,9 @@ def log(client: Client, plan: RunSubcommand) -> int:
 
 
 def diff(client: Client, plan: RunSubcommand) -> int:
-    """Print the keys that differ between two points. A terminal also gets a summary."""
+    """Print the keys that differ between two points or prefixes. A terminal also gets a summary."""
+    if len(plan.operands) == 2:
+        return _diff_prefixes(client, plan)
     prefix, is_exact = prefix_of(plan), "--exact" in plan.switches
     differences = client.diff(
         b"" if is_exact else prefix,
@@ -87,28 +90,56 @@ def diff(client: Client, plan: RunSubcommand) -> int:
     )
     if differences.restricted:
         print_note(RESTRICTED_NOTE)
+    if not _write_for_scripts(plan, differences):
+        summary = summarize(write_differences(differences))
+        if sys.stdout.isatty():
+            print_note(
+                f"from revision {differences.from_revision} to {differences.to_revision}, {summary}"
+            )
+    return OK
+
+
+def _diff_prefixes(client: Client, plan: RunSubcommand) -> int:
+    from anchor.cli.commands.load_save.environments import compare  # noqa: PLC0415 - slow to import
+
+    first, second = map(os.fsencode, plan.operands)
+    differences = compare(client, first, second, plan.consistency)
+    if not _write_for_scripts(plan, differences):
+        summary = summarize(write_comparison(differences, first, second))
+        if sys.stdout.isatty():
+            print_note(summary)
+    return OK
+
+
+def _write_for_scripts(plan: RunSubcommand, differences: Iterable[Difference]) -> bool:
+    """Write the differences if ``--json`` or ``--name-only`` is given, and return whether so."""
     is_name_only = "--name-only" in plan.switches
     if plan.as_json:
         write_json_lines(map(_name_fields if is_name_only else difference_fields, differences))
-        return OK
-    if is_name_only:
+    elif is_name_only:
         for difference in differences:
             write_keys([difference.key])
-        return OK
-    summary = summarize(write_differences(differences))
-    if sys.stdout.isatty():
-        print_note(
-            f"from revision {differences.from_revision} to {differences.to_revision}, {summary}"
-        )
-    return OK
+    return plan.as_json or is_name_only
 
 
 def _check(line: CommandLine) -> Iterator[str]:
     yield from history_errors(line)
-    if line.subcommand == "diff" and "from" not in line.flags.options and not line.flags.unknown:
-        yield "diff: --from is required, as in --from 1h or --from 4711"
     if "--exact" in line.flags.switches and not any(line.operands):
         yield "--exact: requires a key"
+
+
+def _check_diff(line: CommandLine) -> Iterator[str]:
+    yield from _check(line)
+    flags = line.flags
+    if flags.unknown:  # Its value may have become an operand.
+        return
+    if len(line.operands) < 2:
+        if "from" not in flags.options:
+            yield "diff: --from is required, as in --from 1h or --from 4711, or a second prefix"
+    elif flags.options.keys() & {"from", "to"} or "--exact" in flags.switches:
+        yield "diff: --from, --to and --exact take one prefix; two are compared as they are now"
+    else:
+        yield from check_prefix_pair(line)
 
 
 SUBCOMMANDS = {
@@ -128,14 +159,16 @@ SUBCOMMANDS = {
         is_short=True, offline_option="archive",
     ),
     "diff": Subcommand(
-        diff, (0, 1),
+        diff, (0, 2),
         "Prints each key that was added, changed or removed, with a line diff of its value. With "
         "--json, each line is an object with type, key, old and new. The exit code is 0 "
-        "whether or not keys differ.",
-        examples=("anchor.pyz diff app/ --from 1h",), page="history",
+        "whether or not keys differ. With two prefixes, the first counts as the old state, and "
+        "keys are named without their prefix (see 'help environments').",
+        examples=("anchor.pyz diff app/ --from 1h", "anchor.pyz diff staging/shop/ prod/shop/"),
+        page="history",
         options=DIFF_OPTIONS,
         switches=(EXACT_SWITCH, switch("name-only", "print only the keys, without their values")),
-        check=_check, is_read=True, has_prefix=True,
+        check=_check_diff, is_read=True, has_prefix=True,
         is_short=True,
     ),
 }  # fmt: skip

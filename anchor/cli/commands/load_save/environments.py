@@ -1,0 +1,178 @@
+"""Compares two prefixes, and implements ``copy``, which promotes settings from one to the other.
+
+A key's *name* is what follows its prefix. If one prefix contains the other, as ``shop/`` contains
+``shop/eu/``, the keys of the inner one do not count as names of the outer one. ``copy`` is an
+import whose input comes from the cluster (:mod:`anchor.cli.undo.planned_import`).
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import tempfile
+from dataclasses import replace
+from os.path import commonprefix
+from typing import TYPE_CHECKING
+
+from anchor.cli.importer.readers import ImportSource
+from anchor.cli.options.options import (
+    ALLOW_PLAIN_SWITCH,
+    DRY_RUN_SWITCH,
+    MESSAGE_OPTION,
+    YES_SWITCH,
+)
+from anchor.cli.parse.subcommands import Subcommand, check_prefix_pair
+from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
+from anchor.cli.terminal.output import ERROR, NOT_FOUND
+from anchor.cli.undo.coordination import COORDINATION_SWITCH, SkippedKeys, is_record
+from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError, differences
+from anchor.cli.undo.planned_import import Input, Renaming, write_input
+from anchor.conventions.effects import Effect
+from anchor.conventions.json_fields import bytes_field
+from anchor.conventions.text import counted, is_encrypted, joined, printable
+from anchor.formats.text import Findings, ImportFormatError
+from anchor.reports.lines import show_key
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from anchor.cli.parse.actions import RunSubcommand
+    from anchor.client import Client, Difference, Entry
+
+
+def _own_entries(entries: Iterable[Entry], prefix: bytes, other: bytes) -> Iterator[Entry]:
+    is_outer = other.startswith(prefix)
+    return (each for each in entries if not (is_outer and each.key.startswith(other)))
+
+
+def compare(client: Client, first: bytes, second: bytes, consistency: str) -> Iterator[Difference]:
+    """Yield the names whose settings differ at one revision. Raises ClientError.
+
+    Keys that expire and the records of coordination are no settings. They appear only if the other
+    prefix has a setting of that name.
+    """
+    olds = client.items(first, consistency=consistency)
+    news = client.items(second, revision=olds.revision, consistency=consistency)
+    for each in differences(_named(olds, first, second), _named(news, second, first)):
+        old = each.old and replace(each.old, key=first + each.key)
+        new = each.new and replace(each.new, key=second + each.key)
+        if _is_setting(old) or _is_setting(new):
+            yield replace(each, old=old, new=new)
+
+
+def _named(entries: Iterable[Entry], prefix: bytes, other: bytes) -> Iterator[Entry]:
+    entry = None
+    for entry in _own_entries(entries, prefix, other):
+        yield replace(entry, key=entry.key.removeprefix(prefix))
+    if entry is None:
+        print_error(f"warning: no key starts with {show_key(prefix)}")
+
+
+def _is_setting(entry: Entry | None) -> bool:
+    return entry is not None and not entry.expires and not is_record(entry.key, entry)
+
+
+class _Selection:
+    """Chooses the entries to copy, and records what it has left out."""
+
+    def __init__(self, source: bytes, names: Iterable[str]) -> None:
+        self._source = source
+        self._names = set(map(os.fsencode, names))
+        self._directories = {each for each in self._names if each.endswith(b"/")}
+        if not self._names:
+            self._directories = {b""}
+        self.unmatched = self._names | self._directories
+        self.prefix = source + (commonprefix(list(self.unmatched)) or b"")  # noqa: RUF071 - not paths
+        self._expiring = SkippedKeys()
+        self._skipped_secrets = SkippedKeys()
+        self._copied_secrets = SkippedKeys()
+
+    def lines(self, entries: Iterable[Entry]) -> Iterator[bytes]:
+        """Yield the chosen entries as the lines of an import."""
+        for entry in entries:
+            if self._takes(entry):
+                key = bytes_field("key", "key_encoding", entry.key)
+                yield json.dumps(key | bytes_field("value", "encoding", entry.value)).encode()
+
+    def _takes(self, entry: Entry) -> bool:
+        name = entry.key.removeprefix(self._source)
+        matches = {each for each in self._directories if name.startswith(each)}
+        matches |= {name} & self._names
+        if not matches:
+            return False
+        self.unmatched -= matches
+        if entry.expires:
+            self._expiring.add(name)
+            return False
+        if not is_encrypted(entry.value):
+            return True
+        is_named = name in self._names
+        (self._copied_secrets if is_named else self._skipped_secrets).add(name)
+        return is_named
+
+    def print_notes(self) -> None:
+        """Report the keys that were left out, and the secrets that were not."""
+        if (keys := self._expiring).count:
+            print_note(f"skipped {counted(keys.count, 'key')} with a TTL or lease ({keys.names})")
+        if (keys := self._skipped_secrets).count:
+            print_note(
+                f"skipped {counted(keys.count, 'encrypted value')} ({keys.names}); a secret is "
+                "copied only if you give its own name"
+            )
+        if (keys := self._copied_secrets).count:
+            print_error(
+                f"warning: a secret keeps the recipients of its source ({keys.names}); if the "
+                "target has other recipients, its hosts cannot decrypt it until you run reencrypt"
+            )
+
+
+def copy(client: Client, plan: RunSubcommand) -> int:
+    """Run ``copy``, and report file errors."""
+    try:
+        return _copy(client, plan)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        return fail("copy", describe_file_error(error), ERROR)
+    except (ImportFormatError, PlanFileError) as error:
+        return fail("copy", str(error), ERROR)
+
+
+def _copy(client: Client, plan: RunSubcommand) -> int:
+    source, target = map(os.fsencode, plan.operands[:2])
+    selection = _Selection(source, plan.operands[2:])
+    entries = _own_entries(client.items(selection.prefix), source, target)
+    content = ImportSource(selection.lines(entries), Findings())
+    with tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool:
+        wanted = Input(content, Renaming(source, target), spool)
+        if selection.unmatched:
+            return fail("copy", _describe_unmatched(source, selection.unmatched), NOT_FOUND)
+        selection.print_notes()
+        title = f"Copy {printable(show_key(source), 100)} to {printable(show_key(target), 100)}"
+        return write_input(client, plan, wanted, title, needs_confirmation=True)
+
+
+def _describe_unmatched(source: bytes, names: set[bytes]) -> str:
+    shown = [printable(show_key(source + each), 100) for each in sorted(names)]
+    reason = Effect.NONE.explain(f"no key matches {joined(shown)}", "copied")
+    if all((source + each).endswith(b"/") for each in names):
+        return reason
+    return f"{reason}; a name follows the first prefix, and a subdirectory ends with /"
+
+
+SUBCOMMANDS = {
+    "copy": Subcommand(
+        copy, (2, sys.maxsize),
+        "SOURCE and TARGET are prefixes. Each NAME is a key below SOURCE, or a subdirectory if it "
+        "ends with /. Without names, all keys are copied. It shows the plan and asks first, writes "
+        "only the keys that differ, and deletes nothing. Up to 128 keys and 3 MiB are one "
+        "revision, which undo takes back. It skips keys that expire, and copies an encrypted "
+        "value only if that is given by its own name.",
+        examples=("anchor.pyz copy staging/shop/ prod/shop/ pool features/ -m 'Release 12'",),
+        page="environments",
+        options=(MESSAGE_OPTION,),
+        switches=(DRY_RUN_SWITCH, YES_SWITCH, COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH),
+        check=check_prefix_pair, has_prefix=True, what_to_check="those keys",
+    ),
+}  # fmt: skip

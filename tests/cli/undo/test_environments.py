@@ -1,0 +1,194 @@
+"""``diff`` of two prefixes, and ``copy``."""
+
+import json
+import re
+import shlex
+
+import pytest
+
+from anchor.cli.parse import parse_command_line
+from anchor.client.encryption import encrypt
+from tests.backup.locations.keys import new_identity
+from tests.cli.undo.keys import agreeing_after, load, newest, state
+
+pytestmark = pytest.mark.system
+
+STAGING = {"pool": b"20", "pool2": b"x", "features/a": b"on", "features/b": b"\xff\0", "same": b"1"}
+PROD = {"pool": b"10", "legacy": b"1", "same": b"1"}
+
+
+@pytest.fixture
+def staging(client, app):
+    for name, value in STAGING.items():
+        client.put(f"{app}staging/{name}", value)
+    return f"{app}staging/"
+
+
+@pytest.fixture
+def prod(client, app):
+    for name, value in PROD.items():
+        client.put(f"{app}prod/{name}", value)
+    return f"{app}prod/"
+
+
+def settings(client, prefix):
+    return {name.decode(): value for name, value in state(client, prefix).items()}
+
+
+@pytest.fixture
+def secret(tmp_path):
+    recipient = new_identity(tmp_path / "identity")
+    return lambda text: encrypt(text, [recipient])
+
+
+def test_diff_shows_each_name_that_differs(anchor, staging, prod):
+    result = anchor("diff", staging, prod)
+    assert (result.code, result.err) == (0, "")
+    assert result.out.replace(staging, "A/").replace(prod, "B/").splitlines() == [
+        *("--- A/", "+++ B/", "only in A/: features/a", "-on"),
+        *("only in A/: features/b", "-(binary, 2 bytes: ff00)", "only in B/: legacy", "+1"),
+        *("different: pool", "-20", "+10", "only in A/: pool2", "-x"),
+    ]
+    names = ["features/a", "features/b", "legacy", "pool", "pool2"]
+    assert anchor("diff", staging, prod, "--name-only").out.split() == names
+    pool = json.loads(anchor("diff", staging, prod, "--json").out.splitlines()[3])
+    assert (pool["key"], pool["old"]["value"], pool["new"]["value"]) == ("pool", "20", "10")
+
+
+def test_diff_prints_no_secret_and_no_plain_value_beside_one(anchor, client, app, secret):
+    client.put(f"{app}a/both", secret(b"same"))
+    client.put(f"{app}b/both", secret(b"same"))
+    client.put(f"{app}a/mixed", "hunter2")
+    client.put(f"{app}b/mixed", secret(b"hunter2"))
+    client.put(f"{app}a/one", secret(b"x"))
+    assert anchor("diff", f"{app}a/", f"{app}b/").out.splitlines()[2:] == [
+        *("encrypted in both: both", "different: mixed", "-(not encrypted)", "+(encrypted)"),
+        *(f"only in {app}a/: one", "-(encrypted)"),
+    ]
+
+
+def test_diff_shows_an_expiring_key_only_beside_a_setting(anchor, client, staging, prod):
+    client.put(f"{prod}features/a", "off", ttl=600)
+    with client.lock(f"{staging}job"):
+        out = anchor("diff", staging, prod).out
+    assert f"different: features/a ({prod}features/a expires)" in out
+    assert "job" not in out
+
+
+def test_diff_warns_of_a_mistyped_prefix(anchor, app):
+    result = anchor("diff", f"{app}a/", f"{app}b/")
+    assert (result.out, result.err.count("no key starts with")) == ("", 2)
+
+
+def test_diff_reads_both_prefixes_at_one_revision(anchor, client, staging, prod, monkeypatch):
+    items = type(client).items
+
+    def write_between(self, prefix, **options):
+        if prefix == prod.encode():
+            client.put(f"{prod}late", "1")
+        return items(self, prefix, **options)
+
+    monkeypatch.setattr(type(client), "items", write_between)
+    assert "late" not in anchor("diff", staging, prod).out
+    assert client.get(f"{prod}late") == b"1"
+
+
+def test_copy_writes_the_named_keys_as_one_revision_that_undo_takes_back(
+    anchor, client, staging, prod
+):
+    revision = newest(client)
+    result = anchor("copy", staging, prod, "pool", "features/", "-m", "Release 12", "--yes")
+    copied = {name: STAGING[name] for name in ("pool", "features/a", "features/b")}
+    assert (result.code, settings(client, prod)) == (0, PROD | copied)
+    changes = {(each.revision, each.message) for each in client.log(prod, since=revision)}
+    assert changes == {(revision + 1, "Release 12")}
+    undo = shlex.split(re.search(r"run: .*?(undo \d+)", result.err)[1])
+    assert (anchor(*undo, "--yes").code, settings(client, prod)) == (0, PROD)
+
+
+def test_copy_without_names_takes_all_keys_and_deletes_none(anchor, client, staging, prod):
+    assert anchor("copy", staging, prod, "--yes").code == 0
+    assert (settings(client, staging), settings(client, prod)) == (STAGING, PROD | STAGING)
+    assert anchor("copy", staging, prod).out.endswith("Nothing to copy.\n")
+
+
+def test_copy_writes_only_after_a_confirmation(anchor, client, staging, prod):
+    words = "copy", staging, prod, "pool"
+    assert anchor(*words).code == 2
+    assert f"update  {prod}pool" in anchor(*words, "--dry-run").out
+    declined = anchor(*words, answer=lambda: b"n\n")
+    assert ("'10' -> '20'" in declined.out, settings(client, prod)) == (True, PROD)
+    assert anchor(*words, answer=lambda: b"y\n").code == 0
+    assert client.get(f"{prod}pool") == b"20"
+
+
+@pytest.mark.parametrize("name", ["poo", "features", "pool/", "legacy", ""])
+def test_a_name_that_matches_nothing_stops_the_whole_copy(anchor, client, staging, prod, name):
+    result = anchor("copy", staging, prod, "pool", name, "--yes")
+    assert (result.code, settings(client, prod)) == (3, PROD)
+    assert f"no key matches {staging}{name};" in result.err
+
+
+def test_an_empty_source_is_an_error(anchor, app, prod):
+    assert anchor("copy", f"{app}stagng/", prod, "--yes").code == 3
+
+
+def test_a_change_during_the_question_stops_the_whole_copy(anchor, client, staging, prod):
+    answer = agreeing_after(lambda: client.put(f"{prod}pool", "15"))
+    assert anchor("copy", staging, prod, answer=answer).code == 4
+    assert settings(client, prod) == PROD | {"pool": b"15"}
+
+
+def test_a_secret_is_copied_only_by_its_own_name(anchor, client, staging, prod, secret):
+    client.put(f"{staging}db/password", value := secret(b"staging"))
+    for names in (), ("db/",):
+        result = anchor("copy", staging, prod, *names, "--yes")
+        assert (result.code, client.get(f"{prod}db/password")) == (0, None)
+        assert "skipped 1 encrypted value (db/password)" in result.err
+    result = anchor("copy", staging, prod, "db/", "db/password", "--yes")
+    assert ("reencrypt" in result.err, client.get(f"{prod}db/password")) == (True, value)
+
+
+def test_plain_text_replaces_a_secret_only_on_request(anchor, client, staging, prod, secret):
+    client.put(f"{prod}pool", value := secret(b"10"))
+    assert anchor("copy", staging, prod, "--yes").code == 4
+    assert settings(client, prod) == PROD | {"pool": value}
+    assert anchor("copy", staging, prod, "--yes", "--allow-plain").code == 0
+    assert client.get(f"{prod}pool") == b"20"
+
+
+def test_copy_skips_locks_and_other_keys_that_expire(anchor, client, staging, prod):
+    client.put(f"{staging}maintenance", "on", ttl=600)
+    with client.lock(f"{staging}job"):
+        assert "skipped 2 keys with a TTL" in anchor("copy", staging, prod, "--yes").err
+    assert settings(client, prod) == PROD | STAGING
+
+
+def test_an_inner_prefix_is_no_part_of_the_outer_one(anchor, client, staging):
+    for _ in range(2):
+        assert anchor("copy", staging, f"{staging}eu/", "--yes").code == 0
+    assert settings(client, f"{staging}eu/") == STAGING
+    assert anchor("diff", staging, f"{staging}eu/").out == ""
+    assert anchor("diff", f"{staging}eu/", staging).out == ""
+
+
+def test_a_large_copy_says_that_it_is_not_atomic(anchor, client, app):
+    load(client, f"{app}a/", 1500)
+    assert "not atomic" in anchor("copy", f"{app}a/", f"{app}b/", "--yes").out
+    assert state(client, f"{app}b/") == state(client, f"{app}a/")
+
+
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        (["copy", "a/", "prod/shop"], "write the prefix as prod/shop/"),
+        (["diff", "a", "b/"], "write the prefix as a/"),
+        (["copy", "", "b/"], "a prefix is empty"),
+        (["copy", "a/", "a/"], "the same"),
+        (["copy", "a/"], "usage"),
+        (["diff", "a/", "b/", "--from", "1h"], "take one prefix"),
+        (["diff", "a/"], "--from is required"),
+    ],
+)
+def test_prefixes_that_do_not_correspond_are_usage_errors(words, problem):
+    assert problem in " ".join(parse_command_line(words, {}, "anchor").lines)

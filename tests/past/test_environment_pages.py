@@ -1,0 +1,27 @@
+"""The page on comparing and promoting settings."""
+
+import pytest
+
+pytestmark = pytest.mark.extended
+
+
+def test_environments(page, shell, admin):
+    shell.log_in_with("ann", "staging/", "prod/")
+    shell.run("./anchor.pyz keygen my.key > recipients.txt")
+    for prefix, settings in (
+        ("staging/shop/", {"pool": "20", "features/search": "on"}),
+        ("prod/shop/", {"pool": "10", "legacy": "1"}),
+    ):
+        shell.run(f"./anchor.pyz put {prefix}db/password x --recipients-file recipients.txt")
+        for name, value in settings.items():
+            admin.put(prefix + name, value)
+    assert f"```text\n{page.run('pyz diff')}\n```" in page.text
+
+    password = admin.get("prod/shop/db/password")
+    assert "'10' -> '20'" in shell.confirm(page.take("pyz copy"))
+    assert (admin.get("prod/shop/pool"), admin.get("prod/shop/features/search")) == (b"20", b"on")
+    assert admin.get("prod/shop/db/password") == password
+
+    page.run("pyz export", {"staging:8001": "localhost:8001"})
+    planned = page.run("pyz import", {"prod:8001": "localhost:8002"})
+    assert "update  prod/shop/db/password\n1 key in one transaction" in planned
