@@ -4,13 +4,13 @@
 import { getJson } from "../../lib/api.js";
 import { toBytes } from "../../lib/bytes.js";
 import { bytesOf, fromBytes, fromJson, keyFields } from "../../lib/keys.js";
+import { INSTANCE_STATE, isRolloutRecord, isSchedule } from "../../lib/records.js";
 
 export const MAX_KEYS = 128;
 const MAX_BYTES = (3 << 20) - 128; // the limits of one transaction, less its encoding in the log
 const STEP_BYTES = 40;
 const MAX_PAGES = 20;
 const PARALLEL_REQUESTS = 3;
-const INSTANCE_STATE = /^instance-states\/.*\/(record|standby|maintenance)$/s;
 
 /**
  * @typedef {object} Step Returns a key from `after` to `before`. Both are JSON entries, or null.
@@ -97,27 +97,6 @@ export function valueOf(entry) {
 function isSkipped(before, after) {
   if (before?.ends) return true;
   return Boolean(after?.ends) && before?.create_revision !== after.create_revision;
-}
-
-/** An earlier record of a schedule would let a scheduled time run again. */
-function isSchedule(key, entry) {
-  if (!key.endsWith(".ticks")) return false;
-  try {
-    return Array.isArray(JSON.parse(entry.value).claimed);
-  } catch {
-    return false;
-  }
-}
-
-/** A revived attempt would stop a rollout, and a deleted failure would let a bad change spread. */
-function isRolloutRecord(key, entry) {
-  if (!/\/(attempts|proven)\/[^/]+$/.test(key)) return false; // The others are on sessions.
-  try {
-    const { prefixes, revision, content } = JSON.parse(entry.value);
-    return Boolean(prefixes) && Number.isInteger(revision) && typeof content === "string";
-  } catch {
-    return false;
-  }
 }
 
 function isRestored({ before }, change) {
