@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from anchor.cli.usage import manual
+from tests.agent.discovery.page import service_unit
 from tests.support.programs import guest
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(4800)]  # it may get a third of a core
@@ -90,7 +91,7 @@ def host(tmp_path, standalone):
     (files / "web").mkdir(parents=True)
     (files / "web/server").write_text(SERVER)
     (files / "web/server").chmod(0o755)
-    units = UNITS | {"web": unit_from("discovery.md"), "shop-config": unit_from("delivery.md")}
+    units = UNITS | {"web": service_unit(), "shop-config": unit_from("delivery.md")}
     for name, text in units.items():
         (files / f"{name}.service").write_text(text)
     unpacked = files / "cache/root/anchor"

@@ -577,7 +577,7 @@ def test_a_registered_service_is_drained(machine: Machine, pyz: Path, *, is_drai
         "10.0.0.7": "127.0.0.1",
         "-- /opt/web/server": f"--drain 1h -- {PYTHON} -m http.server -b 127.0.0.1 8080",
     }
-    unit = page.file_text("web.service", changes | ({} if is_drained else {"KillMode=mixed": ""}))
+    unit = page.service_unit(changes | ({} if is_drained else {"KillMode=mixed": ""}))
     run(machine, PYTHON, pyz, "install", "--id", "node1")
     run(machine, "anchor.pyz", "ready", "--wait=60")
     run(machine, "sh", "-c", 'echo "$0" >/etc/systemd/system/web.service', unit)

@@ -200,4 +200,3 @@ def test_python(page, shell, admin):
         wait_for("registered 10.0.0.7:8080", output)
     # These start clusters of their own.
     page.omit("Testing with pytest", "Sharing a client between tests")
-    page.omit("Running a member inside an application")

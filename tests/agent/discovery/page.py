@@ -23,6 +23,15 @@ def file_text(name, replacements=None):
     return adapted(match[1], replacements or {})
 
 
+def service_unit(replacements=None):
+    """Return the delivery page's unit with this page's command, for a cluster without TLS."""
+    text = (manual.DIRECTORY / "delivery.md").read_text().replace("\\\n", "")
+    (unit,) = re.findall(r"```ini\n(\[Unit\].*?)```", text, re.DOTALL)
+    unit = re.sub(r"Environment=ANCHOR_CA=.*\n", "", unit)
+    (command,) = re.findall(r"ExecStart=.*\n", unit)
+    return adapted(unit, {command: file_text("web.service")} | (replacements or {}))
+
+
 def command_with(part, replacements=None):
     """Return the arguments of the only command that contains ``part``."""
     (line,) = (each for each in COMMANDS if part in each)
