@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 # Writers of JSON may escape / + and =, and those of Java properties escape : and =.
-_VALUE = re.compile(r"anchor-age-v1\\?:YWdl(?>(?:[A-Za-z0-9+/=]++|\\[/=]|\\u00(?:2[BbFf]|3[Dd]))*)")
+_VALUE = re.compile(
+    r"anchor-age-v1\\?:YWdl(?>(?:[A-Za-z0-9+/]++|\\/|\\u002[BbFf])*)(?:\\?=|\\u003[Dd]){0,2}"
+)
 _ESCAPE = re.compile(r"\\u00(..)|\\")
 
 
@@ -36,7 +38,8 @@ def find_values(content: bytes) -> Iterator[Occurrence]:
 def replace_values(content: bytes, convert: Callable[[Occurrence], bytes]) -> bytes:
     """Return the file with each encrypted value converted. Raises UnicodeError likewise."""
     encoding = _encoding(content)
-    text = _VALUE.sub(lambda match: convert(_occurrence(match)).decode(), content.decode(encoding))
+    text = content.decode(encoding)
+    text = _VALUE.sub(lambda match: convert(_occurrence(match)).decode("latin-1"), text)
     return text.encode(encoding)
 
 
@@ -60,23 +63,22 @@ class Tool(NamedTuple):
     name: str
     marker: bytes
     pattern: bytes
-    pipe: str
+    command: str
 
     def advice(self, file: str) -> str:
         """Return how to import the plain text of a file."""
         shown = "FILE" if file == "-" else shlex.quote(printable(file, 200))
-        return f"decrypt it first: {self.pipe.format(shown)}"
+        return f"decrypt it first: {self.command.format(shown)}"
 
 
-# JSON is the one output of sops and dotenvx in which every password keeps its exact text.
-_FROM_JSON = " | anchor.pyz import - --format json --flatten ..."
+# With a pipe as its standard input, ``import --dry-run`` would not show what stays in clear.
 TOOLS = (
     Tool("sops", b"ENC[AES256_GCM,", rb"ENC\[AES256_GCM,data:[^,\s]*+,iv:[\w+/=]++,tag:",
-         "sops decrypt --output-type json {}" + _FROM_JSON),
+         "anchor.pyz import <(sops decrypt {}) --format FORMAT ..."),
     Tool("dotenvx", b"encrypted:B", rb"\bencrypted:B[A-Za-z0-9+/]{128}",
-         "dotenvx get -f {}" + _FROM_JSON),
+         "anchor.pyz import <(dotenvx get -f {}) --format json --flatten ..."),
     Tool("ansible-vault", b"$ANSIBLE_VAULT;", rb"\A\$ANSIBLE_VAULT;1\.",
-         "ansible-vault view {} | anchor.pyz import - --format yaml --flatten ..."),
+         "anchor.pyz import <(ansible-vault view {}) --format yaml --flatten ..."),
     Tool("ansible-vault", b"$ANSIBLE_VAULT;", rb"!vault \|\s+\$ANSIBLE_VAULT;1\.",
          "ansible localhost -m debug -a var=NAME -e @{} (for each value)"),
 )  # fmt: skip

@@ -25,7 +25,7 @@ def as_utf8(head: bytes, rest: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]
     Classic Mac line endings become newlines. Raises ImportFormatError, also while iterating.
     """
     chunks = chain((head,), rest)
-    encoding = _wide_encoding(head)
+    encoding = wide_encoding(head)
     converted = chunks if encoding is None else _transcode(chunks, encoding)
     head = next(converted, b"").removeprefix(codecs.BOM_UTF8)
     if b"\r" in head[:-1] and b"\n" not in head:
@@ -33,7 +33,8 @@ def as_utf8(head: bytes, rest: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]
     return head, converted
 
 
-def _wide_encoding(head: bytes) -> str | None:
+def wide_encoding(head: bytes) -> str | None:
+    """Return the codec of a file that starts like this, if that is UTF-16 or UTF-32."""
     if head.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
         return "utf-32"
     if head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):

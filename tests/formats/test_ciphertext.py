@@ -26,6 +26,10 @@ def test_the_escapes_of_other_writers_are_understood(character, escape):
     assert replace_values(content, lambda _: b"new") == rb'"new\n"'
 
 
+def test_a_value_ends_with_its_padding():
+    assert replace_values(f"{OLD}/shop".encode(), lambda _: b"new") == b"new/shop"
+
+
 @pytest.mark.parametrize(
     ("content", "command"),
     [

@@ -33,11 +33,13 @@ _GROUP_KEYS = 32 * _BATCH_KEYS
 
 def plain_text_error(plan: RunSubcommand, key: bytes) -> SecretError:
     """Return the error for plain text that would replace the encrypted value of a key."""
-    advice = "--allow-plain to store it in clear"
-    if plan.subcommand in {"put", "import"}:
-        advice = f"--recipient to encrypt it, or {advice}"
+    advice = "pass --allow-plain to store it in clear"
+    if plan.subcommand == "put":
+        advice = "pass --recipient to encrypt it, or --allow-plain to store it in clear"
+    elif plan.subcommand == "import":
+        advice = f"replace its value in the input with one from 'anchor.pyz encrypt', or {advice}"
     reason = Effect.NONE.explain("is encrypted, and plain text would replace it", "written")
-    return SecretError(key, f"{reason}; pass {advice}", PRECONDITION_FAILED)
+    return SecretError(key, f"{reason}; {advice}", PRECONDITION_FAILED)
 
 
 def encrypted(plan: RunSubcommand, key: bytes, value: bytes) -> bytes:

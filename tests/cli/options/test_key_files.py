@@ -43,13 +43,30 @@ def test_recipients_may_have_labels(file):
         (PRIVATE, "line 3: this is a private key"),
         ("-----BEGIN OPENSSH PRIVATE KEY-----", "line 3: this is a private key"),
         ("", "no public key"),
+        (f"# ann{PUBLIC}", "line 3: a key has joined other text"),
+        (f"{SSH_KEY} bob@laptop{SSH_KEY}", "line 3: a key has joined other text"),
     ],
-    ids=["short", "short-ssh", "ecdsa", "private", "private-ssh", "none"],
+    ids=["short", "short-ssh", "ecdsa", "private", "private-ssh", "none", "joined", "joined-ssh"],
 )
 def test_an_invalid_recipient_is_never_skipped(file, line, error):
     file.write_text(f"# team\n\n{line}\n")
     with pytest.raises(ValueError, match=error):
         value_types.recipients_file(str(file))
+
+
+def test_a_comment_may_mention_a_key(file):
+    file.write_text(f"#{SSH_KEY}\n{PUBLIC} # replaces {new_key_pair()[1]}\n")
+    assert value_types.recipients_file(str(file)) == (PUBLIC,)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_the_error_for_utf_16_names_the_encoding(file, encoding):
+    file.write_text(PUBLIC, encoding=encoding)
+    with pytest.raises(ValueError, match="UTF-16"):
+        value_types.recipients_file(str(file))
+    file.write_text(PRIVATE, encoding=encoding)
+    with pytest.raises(DecryptionError, match="UTF-16"):
+        decrypt("k", encrypt(b"pw", [PUBLIC]), file)
 
 
 def test_backups_take_no_ssh_key():

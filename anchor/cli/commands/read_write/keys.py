@@ -66,9 +66,9 @@ from anchor.conventions.json_fields import metadata_fields
 from anchor.conventions.text import (
     ENCRYPTED_PREFIX,
     counted,
-    embedded_secret_warning,
     is_encrypted,
     printable,
+    unusable_secret_warning,
 )
 
 if TYPE_CHECKING:
@@ -186,7 +186,7 @@ def put(client: Client, plan: RunSubcommand) -> int:
             hint = f"; did you mean put {shlex.join((key, rest))}?" if equals else ""
             cause = "no VALUE was given and standard input is empty, so the value is empty"
             print_error(f"warning: put {printable(plan.operands[0], 200)}: {cause}{hint}")
-    if warning := embedded_secret_warning(os.fsencode(plan.operands[0]), value):
+    if warning := unusable_secret_warning(os.fsencode(plan.operands[0]), value):
         print_error(f"warning: {warning}")
     if (reason := _write(client, plan, value)) is not None:
         return fail(

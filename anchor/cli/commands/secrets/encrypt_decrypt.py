@@ -4,22 +4,31 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.cli.options.options import IDENTITY_OPTION, RECIPIENT_OPTIONS
+from anchor.cli.options import value_types
+from anchor.cli.options.options import IDENTITY_OPTION, OWN, RECIPIENT_OPTIONS, Option
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
 from anchor.cli.remote.secrets import decrypted, encrypted
-from anchor.cli.terminal.errors import fail, print_error
+from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, USAGE, write
+from anchor.cli.terminal.streams import open_input
 from anchor.client import DecryptionError
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
-from anchor.conventions.text import counted, is_encrypted
-from anchor.formats.ciphertext import Occurrence, find_values
+from anchor.conventions.text import age_file, counted, is_encrypted
+from anchor.formats.ciphertext import Occurrence, find_values, replace_values
+from anchor.formats.text import wide_encoding
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
     from anchor.cli.parse.actions import RunSubcommand
+
+_FILE_OPTION = Option(
+    "file", "FILE", value_types.directory, OWN, "print this whole file, with its secrets in clear"
+)
 
 
 def encrypt(plan: RunSubcommand) -> int:
@@ -42,8 +51,10 @@ def encrypt(plan: RunSubcommand) -> int:
 
 
 def decrypt(plan: RunSubcommand) -> int:
-    """Print the plain text of the one encrypted value in standard input."""
+    """Print the plain text of the one encrypted value in standard input, or all of ``--file``."""
     os.environ.update(plan.variables)
+    if "file" in plan.options:
+        return _decrypt_file(plan, plan.options["file"])
     try:
         values = [] if sys.stdin.isatty() else list(find_values(sys.stdin.buffer.read()))
         if len(values) != 1:
@@ -57,16 +68,48 @@ def decrypt(plan: RunSubcommand) -> int:
     return OK
 
 
+def _decrypt_file(plan: RunSubcommand, path: Path) -> int:
+    """Print a file with its secrets in clear. A value that cannot be decrypted stays as it is.
+
+    That is only a warning, because Git aborts a diff or a log if its ``textconv`` fails.
+    """
+    failures: list[ValueError] = []
+
+    def convert(occurrence: Occurrence) -> bytes:
+        try:
+            return plain_text(plan, occurrence)
+        except ValueError as error:
+            failures.append(error)
+            return occurrence.value
+
+    try:
+        with open_input(str(path)) as file:
+            content = file.read()
+    except OSError as error:
+        return fail("decrypt", describe_file_error(error), ERROR)
+    try:
+        if encoding := wide_encoding(content):  # Git cannot compare such lines.
+            with suppress(UnicodeError):
+                content = content.decode(encoding).encode()
+        content = replace_values(content, convert)
+    except UnicodeError:
+        print_error(f"warning: {path} has damaged UTF-16, so its values stay encrypted")
+    write(content)
+    if failures:
+        count = counted(len(failures), "value stays", "values stay")
+        print_error(f"warning: {path}: {count} encrypted; {failures[0]}")
+    return OK
+
+
 def plain_text(plan: RunSubcommand, occurrence: Occurrence) -> bytes:
     """Decrypt a value in a file. Raises ValueError, which names the line."""
     try:
-        if is_encrypted(occurrence.value):
-            return decrypted(plan, b"", occurrence.value)
-        reason = "it is truncated"
+        age_file(occurrence.value)
+        return decrypted(plan, b"", occurrence.value)
     except DecryptionError as error:
         reason = error.detail
-    if plan.should_decrypt:
-        reason += "; a value must be on one line"
+    except ValueError as error:
+        reason = f"{error}; a value must be on one line"
     raise ValueError(f"cannot decrypt the value in line {occurrence.line}: {reason}")
 
 
@@ -88,8 +131,13 @@ SUBCOMMANDS = {
     "decrypt": Subcommand(
         WithoutClient(decrypt), (0, 0),
         "Standard input must contain exactly one encrypted value. The text around it is ignored, "
-        "so it can be a line of a file in any format. It needs no running cluster.",
-        examples=("anchor.pyz decrypt --identity my.key < config/db/password",),
-        page="secrets", options=(IDENTITY_OPTION,),
+        "so it can be a line of a file in any format. --file is for reading, as Git's textconv: "
+        "it adds no quotes, and a value that it cannot decrypt stays as it is, with a warning and "
+        "exit code 0. Neither form needs a running cluster.",
+        examples=(
+            "anchor.pyz decrypt --identity my.key < config/db/password",
+            "anchor.pyz decrypt --file shop.env --identity my.key",
+        ),
+        page="secrets", options=(_FILE_OPTION, IDENTITY_OPTION),
     ),
 }  # fmt: skip

@@ -14,7 +14,7 @@ from anchor.cli.terminal.errors import SecretError, print_error
 from anchor.cli.terminal.output import ERROR
 from anchor.cli.undo.coordination import is_record
 from anchor.conventions.effects import Effect
-from anchor.conventions.text import ENCRYPTION_MARKER, embedded_secret_warning, printable
+from anchor.conventions.text import ENCRYPTION_MARKER, printable, unusable_secret_warning
 from anchor.formats.ciphertext import TOOLS, other_tool
 from anchor.formats.text import ImportFormatError
 
@@ -76,16 +76,16 @@ def inspected(chunks: Iterable[bytes], plan: RunSubcommand) -> Iterator[bytes]:
     The caller must validate a chunk before it takes the next. Raises SecretError if another
     tool's ciphertext would be encrypted again.
     """
-    foreign = embedded = None
+    foreign = unusable = None
     for chunk in chunks:
         yield chunk
         if any(marker in chunk for marker in _MARKERS):  # Most chunks need not be parsed.
             for key, value in puts([chunk]):
                 foreign = foreign or _describe_foreign(key, value, plan.operands[0])
-                embedded = embedded or embedded_secret_warning(key, value)
+                unusable = unusable or unusable_secret_warning(key, value)
     if foreign and plan.recipients:
         raise foreign
-    for warning in filter(None, (foreign, embedded)):
+    for warning in filter(None, (foreign, unusable)):
         print_error(f"warning: {warning}")
 
 

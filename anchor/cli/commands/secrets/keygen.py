@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import re
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -13,6 +15,8 @@ from anchor.cli.terminal.errors import describe_file_error, fail
 from anchor.cli.terminal.output import ERROR, OK
 from anchor.cli.usage.help import Help
 from anchor.client.encryption import new_key_pair
+
+_MAX_LINE_BYTES = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +38,19 @@ def run(plan: RunKeygen) -> int:
         return fail("keygen", f"{plan.file} exists, and may hold a key; name a new file", ERROR)
     except OSError as error:
         return fail("keygen", describe_file_error(error), ERROR)
-    print(recipient, flush=True)
+    print(f"\n{recipient}" if _continues_line() else recipient, flush=True)
     return OK
+
+
+def _continues_line() -> bool:
+    """Return whether the output is a file that ends in a comment or a key, without a newline."""
+    path = Path("/dev/stdout")  # The descriptor itself is not open for reading.
+    with suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                file.seek(max(0, path.stat().st_size - _MAX_LINE_BYTES))
+                return bool(re.search(rb"#|age1|ssh-", file.read().rpartition(b"\n")[2]))
+    return False
 
 
 def _parse_keygen(line: CommandLine) -> Plan:

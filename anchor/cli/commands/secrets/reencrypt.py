@@ -24,10 +24,10 @@ from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, PRECONDITION_FAILED
 from anchor.client import DecryptionError
 from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
 from anchor.conventions.effects import Effect
-from anchor.conventions.text import counted, is_encrypted, printable
+from anchor.conventions.text import ENCRYPTED_PREFIX, counted, is_encrypted, printable
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
 from anchor.formats.directory import convert_directory
-from anchor.formats.text import Findings, ImportFormatError
+from anchor.formats.text import Findings, ImportFormatError, wide_encoding
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
@@ -129,16 +129,21 @@ def _reencrypt_files(plan: RunSubcommand) -> int:
 
 
 def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
-    """Yield a file, or those that ``import`` reads in a directory, each once."""
+    """Yield a file, or the text files that ``import`` reads in a directory, each once."""
     if not root.is_dir():
         if not stat.S_ISREG(root.stat().st_mode):
             raise ImportFormatError(f"{root} is not a regular file, so it cannot be replaced")
         yield root, root.read_bytes()
         return
     findings, seen = Findings(), set()
-    for name, content in puts(convert_directory(root, findings)):
+    for name, content in puts(convert_directory(root, findings, skips_large=True)):
         path = root / os.fsdecode(name)
-        if path.resolve() not in seen:
+        if b"\0" in content and not wide_encoding(content):  # A longer word would corrupt it.
+            if ENCRYPTED_PREFIX in content:
+                print_error(
+                    f"warning: {path} was skipped: it has an encrypted value, but is binary"
+                )
+        elif path.resolve() not in seen:
             seen.add(path.resolve())
             yield path, content
     for warning in findings.warnings:

@@ -1,6 +1,8 @@
 """Secrets in a file: ``encrypt``, ``decrypt``, ``reencrypt --file`` and ``import``."""
 
 import json
+import shlex
+import subprocess
 from functools import partial
 
 import pytest
@@ -8,7 +10,7 @@ import pytest
 from anchor.client.encryption import encrypt
 from tests.cli.commands.secrets.secret_keys import SECRET, ann, bob, key, opened
 from tests.cli.in_process import anchor, app, client, endpoint
-from tests.cli.processes import run
+from tests.cli.processes import COMMAND, environment, run
 
 __all__ = ["anchor", "ann", "app", "bob", "client", "endpoint", "key"]
 
@@ -151,11 +153,11 @@ def test_the_ciphertext_of_another_tool_is_never_encrypted(
     (file := tmp_path / name).parent.mkdir(exist_ok=True)
     file.write_text(f"password: {SOPS}\n")
     load = partial(anchor, "import", tmp_path / name.partition("/")[0], "--prefix", app)
-    pipe = f"sops decrypt --output-type json {file} | "
+    advice = f"import <(sops decrypt {file})"
     refused = load(ann.recipient)
-    assert (refused.code, refused.err.count(pipe), list(client.items(app))) == (1, 1, [])
+    assert (refused.code, refused.err.count(advice), list(client.items(app))) == (1, 1, [])
     done = load()
-    assert (done.code, done.err.count(pipe)) == (0, 1)
+    assert (done.code, done.err.count(advice)) == (0, 1)
 
 
 def test_a_secret_inside_another_value_gets_a_warning(anchor, endpoint, app, ann, tmp_path):
@@ -174,3 +176,100 @@ def test_the_recipients_can_come_from_a_client_file(anchor, offline, client, app
     (file := tmp_path / "in.env").write_text("pw=1\n")
     assert anchor("import", file, "--prefix", app, "--encrypt=pw", "--config", config).code == 0
     assert opened(client, f"{app}pw", ann) == b"1"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-16-be"])
+def test_decrypt_prints_a_whole_file_in_utf_8(offline, ann, tmp_path, encoding):
+    secret = "ä\n".encode() + b"\xff"
+    escaped = encrypt(secret, [ann.public]).decode().replace("/", r"\/").replace("=", r"\u003d")
+    (tmp_path / "f").write_bytes(f'# é\r\na={word(ann)}\r\nb="{escaped}"'.encode(encoding))
+    done = offline("decrypt", "--file=f", ann.identity)
+    assert done.stdout == "# é".encode() + b'\r\na=%b\r\nb="%b"' % (SECRET, secret)
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+@pytest.mark.parametrize("content", [b"", b"a=1\r", b"\xff\xfe\0\xd8x"])
+def test_decrypt_prints_a_file_without_secrets_as_it_is(offline, tmp_path, content):
+    (tmp_path / "f").write_bytes(content)
+    done = offline("decrypt", "--file=f")
+    assert (done.returncode, done.stdout, done.stderr) == (0, content, b"")
+    assert offline("decrypt", "--file=missing").returncode == 1
+
+
+def test_git_shows_the_secrets_that_the_identity_decrypts(ann, bob, tmp_path):
+    def git(*words):
+        command = ["git", "-c", "user.name=ann", "-c", "user.email=ann@example.com", *words]
+        variables = environment(GIT_CONFIG_GLOBAL="/dev/null")
+        return subprocess.run(
+            command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=True
+        )
+
+    git("init")
+    git("config", "diff.anchor.textconv", shlex.join([*COMMAND, "decrypt", ann.identity, "--file"]))
+    (tmp_path / ".gitattributes").write_text("*.env diff=anchor\n")
+    old = f"A={word(bob)}", f"B={word(ann)[:30]}"
+    for lines in old, [f"A={word(ann)}"]:
+        (tmp_path / "shop.env").write_text("\n".join([*lines, ""]))
+        git("add", "shop.env")
+        git("commit", "-m", "Change")
+    shown = git("log", "-p", "-1")
+    assert shown.stdout.endswith(f"-{old[0]}\n-{old[1]}\n+A={SECRET.decode()}\n")
+    assert "shop.env: 2 values stay encrypted; cannot decrypt the value in line 1" in shown.stderr
+
+
+@pytest.mark.parametrize(
+    ("spoil", "warning"),
+    [
+        (lambda text: f"{text}@db/shop".encode(), "other text follows"),
+        (lambda text: text[:100].encode(), "truncated"),
+        (lambda text: text[:22].encode(), "truncated"),
+        (lambda text: text.encode("utf-16"), "UTF-16"),
+        (lambda text: text.encode("utf-16-be"), "UTF-16"),
+    ],
+)
+def test_import_warns_of_a_value_that_is_not_one_word(anchor, app, ann, tmp_path, spoil, warning):
+    (directory := tmp_path / "config").mkdir()
+    (directory / "dsn").write_bytes(spoil(word(ann)))
+    assert warning in anchor("import", directory, "--prefix", app).err
+
+
+def test_text_after_a_word_is_never_dropped(anchor, endpoint, client, app, ann):
+    key, value = f"{app}dsn", f"{word(ann)}@db/shop"
+    assert b"other text follows" in run("put", key, value, ANCHOR_ENDPOINTS=endpoint).stderr
+    for done in (
+        anchor("get", key, ann.identity),
+        anchor("reencrypt", key, ann.identity, ann.recipient),
+    ):
+        assert (done.code, done.out, "other text follows" in done.err) == (1, "", True)
+    assert client.get(key) == value.encode()
+
+
+def test_the_guard_advises_encrypt_for_a_file(anchor, app, key, tmp_path):
+    (file := tmp_path / "in.env").write_text("pw=new\n")
+    assert "'anchor.pyz encrypt'" in anchor("import", file, "--prefix", app).err
+    assert "--recipient" in anchor("put", key, "new").err
+
+
+def test_reencrypt_skips_large_and_binary_files_with_a_warning(offline, ann, tmp_path):
+    (tmp_path / "config/data").mkdir(parents=True)
+    (tmp_path / "config/data/large").write_bytes(bytes(4 << 20))
+    (log := tmp_path / "config/log").write_text(binary := f"\0\0{word(ann)}\0")
+    (tmp_path / "config/pw").write_text(word(ann), encoding="utf-16")
+    done = offline("reencrypt", "--file=config", ann.identity, ann.recipient)
+    assert done.stdout == b"config/pw\n1 value is re-encrypted\n"
+    assert b"large was skipped" in done.stderr
+    assert b"log was skipped" in done.stderr
+    assert log.read_text() == binary
+
+
+@pytest.mark.parametrize(
+    ("before", "separator"),
+    [("{} # ann: ", "\n"), ("{}", "\n"), ("{} # ann\n", ""), ("{}\nRECIPIENT=", "")],
+)
+def test_keygen_appends_its_key_on_a_new_line(ann, tmp_path, before, separator):
+    (team := tmp_path / "team").write_text(before := before.format(ann.public))
+    with team.open("ab") as output:
+        command = [*COMMAND, "keygen", tmp_path / "new"]
+        subprocess.run(command, stdout=output, env=environment(), check=True)
+    public = (tmp_path / "new").read_text().split()[3]
+    assert team.read_text() == f"{before}{separator}{public}\n"

@@ -1,0 +1,46 @@
+"""Which stored values count as one whole encrypted word."""
+
+import pytest
+
+from anchor.client import DecryptionError
+from anchor.client.encryption import decrypt, encrypt, new_key_pair
+from anchor.conventions.text import unusable_secret_warning
+
+PRIVATE, PUBLIC = new_key_pair()
+
+
+@pytest.fixture
+def identity(tmp_path):
+    (file := tmp_path / "key").write_text(PRIVATE)
+    return file
+
+
+@pytest.fixture(params=[0, 1, 2])
+def word(request):
+    """An empty secret with this much padding. The length of age's header is random."""
+    words = iter(lambda: encrypt(b"", [PUBLIC]).decode(), None)
+    return next(each for each in words if each.count("=") == request.param)
+
+
+@pytest.mark.parametrize("rest", ["@db/shop", "/shop", "!", "\\", " x", "\n{}", ":{}", "é"])
+def test_text_after_the_word_is_an_error(word, identity, rest):
+    value = (word + rest.format(word)).encode()
+    assert "other text follows" in unusable_secret_warning(b"k", value)
+    with pytest.raises(DecryptionError, match="other text follows"):
+        decrypt("k", value, identity)
+
+
+def test_white_space_and_escapes_are_no_other_text(word, identity):
+    escaped = word.replace("/", r"\/").replace("=", r"\=")
+    for text in word, f"{word}\n", f"{word} \r\n", f"{word[:76]}\n{word[76:]}", escaped:
+        assert unusable_secret_warning(b"k", text.encode()) is None
+        assert decrypt("k", text.encode(), identity) == b""
+
+
+def test_a_line_break_in_the_start_gets_a_warning(word):
+    assert unusable_secret_warning(b"k", f"{word[:30]}\n{word[30:]}".encode())
+
+
+def test_every_truncation_of_an_empty_secret_gets_a_warning(word):
+    for size in range(len("anchor-age-v1:YWdl"), len(word)):
+        assert "truncated" in unusable_secret_warning(b"k", word[:size].encode())
