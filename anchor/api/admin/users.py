@@ -60,10 +60,11 @@ _CLOCK_OFFSET_AT_START = time.time() - time.monotonic()
 
 
 def list_users(user_admin: UserAdmin, _req: falcon.Request, resp: falcon.Response) -> None:
-    """Return all users, in order of their names."""
+    """Return all users, in order of their names, and the permissions of the roles."""
     accounts = user_admin.latest_accounts()
     users = [_describe_user(accounts, name) for name in sorted(accounts.users)]
-    send(json_response({"users": users}), resp)
+    roles = {name: describe_permissions(grants) for name, grants in accounts.roles.items()}
+    send(json_response({"users": users, "roles": roles}), resp)
 
 
 def get_user(user_admin: UserAdmin, _req: falcon.Request, resp: falcon.Response, name: str) -> None:

@@ -64,6 +64,7 @@ _TOKEN = {
     "origin": "administrator",
 }
 _USER = content(ref("User"), {"name": "ann", **_GRANTED, "roles": [], "tokens": [_TOKEN]})
+_ROLES = record({}, "The etcd roles, by name.", additionalProperties=ref("Permissions"))
 _UNKNOWN = {404: problem("`not_found`: it does not exist.")}
 _LAST = {409: problem("`last_administrator`: no administrator would remain.")}
 _LINKS = {
@@ -96,7 +97,8 @@ PATHS = {
             "List the users.",
             {
                 200: response(
-                    "All users, by name.", content(record({"users": array(ref("User"))}))
+                    "All users, by name.",
+                    content(record({"users": array(ref("User")), "roles?": _ROLES})),
                 ),
                 **common.CLUSTER_ERRORS,
             },
