@@ -51,13 +51,17 @@ function rulesTable(rules) {
     const link = href("keys", { [rule.isPrefix ? "prefix" : "key"]: spell(rule.name) });
     return h("a", { href: link, class: rule.name && "mono" }, scopeOf(rule));
   };
-  const mark = (isGranted) => (isGranted ? badge("Yes", "good") : h("span.access-no", "No"));
   const columns = [
     { label: "Keys", cell: scope, grow: true },
-    { label: "Read", cell: (rule) => mark(rule.read) },
-    { label: "Write", cell: (rule) => mark(rule.write) },
+    { label: "Read", cell: (rule) => grantMark(rule.read) },
+    { label: "Write", cell: (rule) => grantMark(rule.write) },
   ];
   return table({ label: "Permissions on keys", columns, rows: rules });
+}
+
+/** Return "Yes" or "No" for a column of permissions. */
+export function grantMark(isGranted) {
+  return isGranted ? badge("Yes", "good") : h("span.access-no", "No");
 }
 
 function expiry({ expires }) {

@@ -1,5 +1,5 @@
-// The Access view: the list of users beside the user that the parameter `user` selects, and
-// the issuers.
+// The Access view: the list of users beside the user that the parameter `user` selects, the
+// issuers, and who may use a key.
 
 import { button, searchInput } from "../../components/controls.js";
 import { badge, card, command } from "../../components/display.js";
@@ -12,6 +12,7 @@ import { href } from "../../lib/links.js";
 import { Actions } from "./actions.js";
 import { userDetails } from "./details.js";
 import { summaryOf } from "./grants.js";
+import { keyCheck } from "./key-check.js";
 
 const INTERVAL_MS = 3000;
 const MAX_LISTED = 200;
@@ -51,7 +52,8 @@ export function mount(root, ctx) {
       container.querySelector(shown)?.focus();
     }
   });
-  root.append(container);
+  const check = keyCheck({ intervalMs: INTERVAL_MS, maxListed: MAX_LISTED, signal: ctx.signal });
+  root.append(h(".stack", check, container));
 }
 
 async function loadIssuers(signal) {
