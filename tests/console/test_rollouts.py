@@ -1,6 +1,7 @@
 """The Rollouts view, against real ``sync`` processes and the output of ``rollout``."""
 
 import json
+import re
 import subprocess
 from contextlib import ExitStack
 
@@ -11,6 +12,7 @@ from anchor.client import Client
 from anchor.conventions.rollouts import Attempt, Status, encode
 from tests.cluster.processes import command
 from tests.console.clusters import post
+from tests.console.keys.store import press, put_all
 from tests.console.tabs import MARKUP, assert_fits
 from tests.support.waiting import eventually
 
@@ -74,6 +76,9 @@ def test_the_view_finds_a_rollout_and_follows_it_as_the_subcommand_does(
     phone = tabs.open(node, "rollouts?prefix=rolled/", phone=True)
     expect(table_of(phone, name)).to_contain_text("held")
     assert_fits(phone)
+    assert table_of(phone, name).evaluate(
+        "({ parentNode: box }) => box.scrollWidth <= box.clientWidth"
+    ), "the error is cut off"
 
     client.put("rolled-app/größe", "better")
     expect_states(page, node, name, ["current", "current"])
@@ -148,3 +153,55 @@ def test_a_broken_host_links_to_the_change_whose_undo_skips_the_records(tabs, cl
     page.get_by_role("button", name="Undo…").click()
     expect(page.get_by_role("dialog")).to_contain_text("1 rollout record")
     expect(page.get_by_role("dialog")).to_contain_text("nothing left to undo")
+
+
+def test_the_history_hides_the_records_of_a_rollout_but_no_similar_keys(
+    tabs, cluster, client, start_host
+):
+    node, name, some_id = cluster.nodes[0], "quiet/fleet", "0123456789abcdef"
+    similar = [
+        "quiet/inventory/hosts/db:5432",
+        f"quiet/jobs/attempts/{some_id}",
+        f"quiet/game/turn/{some_id}",
+        f"{name}/hosts/README",
+        f"{name}/attempts/limit",
+    ]
+    for key in (*similar, "quiet/app/mode"):
+        client.put(key, '{"host": "db", "state": "current"}')
+    live, rollouts = tabs.open(node, "history?prefix=quiet/"), tabs.open(node, "rollouts")
+    hosts = [start_host(host, "quiet/app/", name) for host in "ab"]
+    expect_states(rollouts, node, name, ["current", "current"])
+    client.put("quiet/app/mode", "bad")
+    expect_states(rollouts, node, name, ["failed", "held"])
+    for host in hosts:
+        host.terminate()
+        host.wait()
+    client.put("quiet/last", "")
+    keys = ["quiet/last", "quiet/app/mode", "quiet/app/mode", *reversed(similar)]
+    page = tabs.open(node, "history?prefix=quiet/")
+    for each in (live, page):
+        expect(each.locator(".history-key .truncate")).to_have_text(keys)
+
+    page.get_by_label("Show rollout records").check()
+    page.reload()
+    expect(page.get_by_label("Show rollout records")).to_be_checked()
+    for part in ("turn", "attempts", "proven"):
+        record = re.compile(f"{name}/{part}/[0-9a-f]{{16}}")
+        expect(page.locator(".history-key").filter(has_text=record).first).to_be_visible()
+
+
+def test_the_history_is_paged_across_many_hidden_records(tabs, cluster, client):
+    node, status = cluster.nodes[0], "noisy/fleet/hosts/web1:/a"
+    client.put(status, encode(Status("web1:/a")))
+    put_all(node, (f"noisy/{number:03}" for number in range(101)))
+    put_all(node, (f"noisy/fleet/attempts/{number:016x}" for number in range(10_000)))
+    page = tabs.open(node, "history?prefix=noisy/")
+    keys = page.locator(".history-key .truncate")
+    expect(page.get_by_text("The records of rollouts are hidden.")).to_be_visible()
+    press(page, "Search older changes")
+    expect(keys).to_have_text([f"noisy/{number:03}" for number in range(100, 0, -1)])
+    press(page, "Older changes")
+    expect(keys).to_have_text(["noisy/000"])
+
+    page = tabs.open(node, f"history?key={status}")
+    expect(page.locator(".history-key .truncate")).to_have_text([status])

@@ -16,6 +16,7 @@ const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/
  * @property {string} text To be found in the author or the message.
  * @property {string} type
  * @property {boolean} hidesExpiring Whether keys with a TTL or lease are left out.
+ * @property {boolean} hidesRollouts Whether the records of rollouts are left out.
  * @property {string|null} until A point in history.
  */
 
@@ -26,7 +27,9 @@ export function parseFilter(params) {
   const scope = name ? { [isExact ? "key" : "prefix"]: bytesOf(name) } : {};
   const [text, type, until] = ["text", "type", "until"].map((each) => params.get(each) ?? "");
   const hidesExpiring = params.get("expiring") === "false";
-  return { name, isExact, scope, text, type, hidesExpiring, until: withZone(until.trim()) || null };
+  const hidesRollouts = !isExact && params.get("rollouts") !== "true";
+  const point = withZone(until.trim()) || null;
+  return { name, isExact, scope, text, type, hidesExpiring, hidesRollouts, until: point };
 }
 
 /** Return an `element`, and `show(params)` to fill it. `onChange` gets the parameters to set. */
@@ -36,7 +39,8 @@ export function filterBar(onChange) {
     clearTimeout(typing);
     const [key, prefix] = exact.checked ? [name.value, ""] : ["", name.value];
     const expiring = hide.checked ? "false" : "";
-    onChange({ key, prefix, text: text.value, type: type.value, until: until.value, expiring });
+    const toggles = { expiring, rollouts: records.control.checked ? "true" : "" };
+    onChange({ key, prefix, text: text.value, type: type.value, until: until.value, ...toggles });
   };
   const oninput = () => {
     clearTimeout(typing);
@@ -46,6 +50,7 @@ export function filterBar(onChange) {
   const search = searchInput("Key prefix", { oninput });
   const toggle = checkbox("Exact key", { onchange: report });
   const hiding = checkbox("Hide expiring keys", { onchange: report });
+  const records = checkbox("Show rollout records", { onchange: report });
   const [name, exact, hide] = [search, toggle, hiding].map((each) => each.querySelector("input"));
   const text = labelled("Author or message", { oninput });
   const until = labelled("Until", {
@@ -55,11 +60,13 @@ export function filterBar(onChange) {
   const type = h("select.input", { "aria-label": "Type of change", onchange: report },
     Object.entries(TYPES).map(([value, label]) => h("option", { value }, label)));
   return {
-    element: h(".history-filters", { role: "search" }, search, toggle, text, type, until, hiding),
+    element: h(".history-filters", { role: "search" },
+      search, toggle, text, type, until, hiding, records),
     show(params) {
       clearTimeout(typing);
       name.value = params.get("key") || (params.get("prefix") ?? "");
       hide.checked = params.get("expiring") === "false";
+      records.control.checked = params.get("rollouts") === "true";
       exact.checked = Boolean(params.get("key"));
       for (const [each, control] of Object.entries({ text, type, until })) {
         control.value = params.get(each) ?? "";

@@ -1,7 +1,7 @@
 // The History view: a timeline of revisions, beside what the selected one changed.
 //
-// Its parameters are `revision`, and the filters `key` or `prefix`, `text`, `type`, `until` and
-// `expiring`.
+// Its parameters are `revision`, and the filters `key` or `prefix`, `text`, `type`, `until`,
+// `expiring` and `rollouts`.
 
 import { button } from "../../components/controls.js";
 import { emptyState } from "../../components/states.js";

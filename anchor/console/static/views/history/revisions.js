@@ -2,6 +2,7 @@
 
 import { getJson } from "../../lib/api.js";
 import { fromJson } from "../../lib/keys.js";
+import { recordDetector } from "./rollout-records.js";
 
 export const PAGE_REVISIONS = 100;
 const PAGE_CHANGES = 200;
@@ -17,20 +18,22 @@ const SAMPLE_KEYS = 2;
 
 /**
  * Return the newest matching `revisions` after `since`, the revision `until` which was read, and
- * the revision at which to continue with `older` ones, or null.
+ * the revision at which to continue with `older` ones, or null. `hasHidden` is whether records of
+ * rollouts were left out.
  *
  * @param {object} filter Has a `scope` for /history, and optionally `until`, `text` and `type`.
  */
 export async function readRevisions(filter, since, signal) {
   const isFiltered = filter.text || filter.type || filter.hidesExpiring;
-  const limit = isFiltered ? FILTERED_PAGE_CHANGES : PAGE_CHANGES;
+  const isRecord = recordDetector(signal);
   const expiring = filter.hidesExpiring ? false : null;
-  const base = { ...filter.scope, since, limit, expiring, order: "desc", readable: true };
-  const result = { revisions: [], until: null, older: null };
+  const base = { ...filter.scope, since, expiring, order: "desc", readable: true };
+  const result = { revisions: [], until: null, older: null, hasHidden: false };
   let position = { until: filter.until };
   let [oldest, oldestCount] = [null, 0];
   for (let pages = 0; pages < MAX_PAGES; ) {
-    const query = { ...base, ...position };
+    const limit = isFiltered || result.hasHidden ? FILTERED_PAGE_CHANGES : PAGE_CHANGES;
+    const query = { ...base, ...position, limit };
     const page = await getJson("/history", { query, signal });
     result.until ??= page.until;
     if (page.changes.length) pages++;
@@ -41,7 +44,9 @@ export async function readRevisions(filter, since, signal) {
         [oldest, oldestCount] = [change.revision, 0];
       }
       oldestCount++;
-      if (matches(change, filter)) add(result.revisions, change);
+      if (!matches(change, filter)) continue;
+      if (filter.hidesRollouts && (await isRecord(change))) result.hasHidden = true;
+      else add(result.revisions, change);
     }
     if (page.next === null) return result;
     position = { ...position, after: page.next };
@@ -63,7 +68,8 @@ export function withNewer(page, newer) {
   if (newer.older !== null) return newer;
   const revisions = [...newer.revisions, ...page.revisions];
   const older = revisions[PAGE_REVISIONS]?.revision ?? page.older;
-  return { revisions: revisions.slice(0, PAGE_REVISIONS), until: newer.until, older };
+  const hasHidden = page.hasHidden || newer.hasHidden;
+  return { revisions: revisions.slice(0, PAGE_REVISIONS), until: newer.until, older, hasHidden };
 }
 
 function matches(change, { text = "", type }) {

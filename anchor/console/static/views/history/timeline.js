@@ -60,7 +60,7 @@ export function showTimeline(container, filter, { user, params, navigate, signal
       patch(scroller, failure ? errorState(failure, loader.now) : loadingState());
       return;
     }
-    const { revisions, older } = page;
+    const { revisions, older, hasHidden } = page;
     const tabStop = revisions.find((each) => each.revision === selected) ?? revisions[0];
     const items = revisions.map((each, index) => {
       const url = href("history", { ...Object.fromEntries(params), revision: each.revision });
@@ -76,9 +76,10 @@ export function showTimeline(container, filter, { user, params, navigate, signal
     const next = older !== null && button(items.length ? "Older changes" : "Search older changes",
       { onclick });
     const warning = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;
+    const end = `${hasHidden ? "The records of rollouts are hidden." : ""} ${start}`.trim();
     patch(scroller, warning && h(".history-warning", { key: "warning" }, notice("warn", warning)),
-      items.length ? items : nothingFound(filter, next, start),
-      items.length > 0 && h("footer", { key: "end" }, next || start || "No older changes."));
+      items.length ? items : nothingFound(filter, next, end),
+      items.length > 0 && h("footer", { key: "end" }, next || end || "No older changes."));
   }
 
   container.replaceChildren(catchUp, scroller);
@@ -116,13 +117,13 @@ function entry({ revision, time, author, message, sample, count, isPartial }, pr
     hidden > 0 && h("span.small.muted", more));
 }
 
-function nothingFound({ name, text, type, until }, next, start) {
-  if (!(name || text || type || until || next || start)) {
+function nothingFound({ name, text, type, until }, next, end) {
+  if (!(name || text || type || until || next || end)) {
     const explanation = "Every write appears here, with its time and author, and can be undone.";
     return emptyState({ icon: "history", title: "No changes yet", text: explanation });
   }
   const where = next ? "None of the changes that were read" : "Nothing in the retained history";
-  const explanation = `${where} matches the filters. ${start}`.trim();
+  const explanation = `${where} matches the filters. ${end}`.trim();
   return emptyState({ icon: "search", title: "No matching changes", text: explanation }, next);
 }
 

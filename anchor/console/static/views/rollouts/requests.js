@@ -6,6 +6,7 @@ import { toText } from "../../lib/bytes.js";
 import { bytesOf, fromJson } from "../../lib/keys.js";
 
 const PAGE_KEYS = 1000;
+const SAMPLE_KEYS = 5;
 const MAX_SEARCH_PAGES = 10;
 const SEARCHES = {
   "/hosts/": /^(.+?)\/hosts\/[^/]*:/s,
@@ -47,8 +48,19 @@ export async function readRollout(name, { user, revision, signal }) {
   };
 }
 
+/** Return whether a host had a status at a revision, or false if that cannot be read. */
+export async function hasHosts(name, revision, signal) {
+  try {
+    const options = { revision, values: true, limit: SAMPLE_KEYS };
+    return records((await list(`${name}/hosts/`, options, signal, 1)).entries, STATUS).length > 0;
+  } catch (error) {
+    if (error.status === 403 || error.code === "compacted") return false;
+    throw error;
+  }
+}
+
 async function list(prefix, options, signal, maxPages = Infinity) {
-  const query = { ...options, prefix: bytesOf(prefix), limit: PAGE_KEYS, readable: true };
+  const query = { limit: PAGE_KEYS, ...options, prefix: bytesOf(prefix), readable: true };
   const entries = [];
   for (let count = 0; count < maxPages; count++) {
     const page = await getJson("/kv", { query, signal });
