@@ -130,8 +130,8 @@ def check_formats() -> None:
 
 
 def check_edit() -> None:
-    dashboard = sample_keys().type("e").type("never ", "ctrl-s")
-    assert dashboard.store.entries[b"motto"].value == b"never lose a node"
+    dashboard = sample_keys().type("e").type(" safely", "ctrl-s")
+    assert dashboard.store.entries[b"motto"].value == b"lose a node safely"
     assert "Saved" in dashboard.text()
     assert sample_keys().type("E").edit_request == (b"motto", b"lose a node", b"lose a node")
 
@@ -223,7 +223,7 @@ def test_shortcuts_are_disabled_in_the_prompt_a_filter_and_the_editor() -> None:
     assert FakeDashboard().type(f":{text}").text().endswith(f":{text}")
     assert f"/{text}" in FakeDashboard().type("", "f3").type(f"/{text}").text()
     dashboard = sample_keys().type("e").type(text, "ctrl-s")
-    assert dashboard.store.entries[b"motto"].value == f"{text}lose a node".encode()
+    assert dashboard.store.entries[b"motto"].value == f"lose a node{text}".encode()
 
 
 @pytest.mark.system
@@ -261,11 +261,11 @@ def test_the_title_of_each_screen_is_a_command_that_opens_it(title: str) -> None
     ("key", "value", "typed", "warning"),
     [
         ("a.json", "{}", "x", "no longer valid JSON: line 1"),
-        ("a.yaml", "a: 1", "[", "no longer valid YAML"),
+        ("a.yaml", "a: 1", ":", "no longer valid YAML"),
         ("a.toml", "a = 1", "[", "no longer valid TOML"),
         ("port", "80", "x", "no longer a number"),
         ("flag", "true", "x", "no longer true or false"),
-        ("motto", "text", "ctrl-k", "now empty"),
+        ("motto", "text", "ctrl-u", "now empty"),
     ],
 )
 def test_the_editor_asks_before_it_saves_a_likely_mistake(key, value, typed, warning) -> None:
@@ -278,7 +278,7 @@ def test_the_editor_asks_before_it_saves_a_likely_mistake(key, value, typed, war
 
 def test_the_field_keeps_the_line_ending_and_asks_before_it_discards_a_change() -> None:
     dashboard = FakeDashboard(store=FakeClient(a="port=80\r\n")).type("", "f4")
-    assert "Discard your changes?" in dashboard.type("e", "end", "8", "0", "enter", "esc").text()
+    assert "Discard your changes?" in dashboard.type("e", "8", "0", "enter", "esc").text()
     dashboard.type("", "esc", "ctrl-s")
     assert "editing" not in dashboard.type("ex", "esc").type("yes", "enter").text()
     assert dashboard.store.entries[b"a"].value == b"port=8080\r\n"
@@ -327,7 +327,7 @@ def test_a_concurrently_changed_value_is_overwritten_only_on_the_second_save() -
     assert "Another client changed it" in dashboard.type("", "ctrl-s").text()
     assert dashboard.store.entries[b"motto"].value == b"theirs"
     dashboard.type("", "ctrl-s")
-    assert dashboard.store.entries[b"motto"].value == b"xlose a node"
+    assert dashboard.store.entries[b"motto"].value == b"lose a nodex"
 
 
 def test_quitting_needs_confirmation_if_it_would_stop_a_node() -> None:

@@ -94,6 +94,6 @@ def test_a_host_without_an_editor_can_edit_one_line(client, tmp_path):
         show(terminal, "line")
         enter(terminal, "E", "no editor; set EDITOR")
         enter(terminal, "\n", "F4 Keys")
-        terminal.type("e\x0581\x13")  # Ctrl-E moves to the end, and Ctrl-S saves.
+        terminal.type("e81\x13")  # Ctrl-S saves.
         terminal.shows("Saved at revision")
     assert client.get("line") == b"port=8081\r\n"

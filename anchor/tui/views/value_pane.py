@@ -45,7 +45,6 @@ class _Field(LineInput):
     def __init__(self, value: bytes) -> None:
         line = value.rstrip(b"\r\n")
         super().__init__(line.decode(errors="surrogateescape"))
-        self.cursor = 0
         self.initial = value
         self._ending = value[len(line) :]
 

@@ -31,8 +31,8 @@ def test_the_value_and_its_earlier_versions_are_marked() -> None:
 @pytest.mark.parametrize(
     ("keys", "saved"),
     [
-        (["e", "2", "ctrl-s"], b"2" + ENCRYPTED),
-        (["e", "end", "2", "ctrl-s"], ENCRYPTED + b"2"),
+        (["e", "home", "2", "ctrl-s"], b"2" + ENCRYPTED),
+        (["e", "2", "ctrl-s"], ENCRYPTED + b"2"),
         (["b", "e", "ctrl-s"], b"1"),
     ],
     ids=["prepend", "append", "restore"],
