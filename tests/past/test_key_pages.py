@@ -76,7 +76,7 @@ def test_start(page, shell, past, admin):
 
 
 def test_keys(page, shell, admin):
-    shell.log_in_with("app", "maintenance", "jobs/", "copy/")
+    shell.log_in_with("app", "maintenance", "jobs/")
     shell.write("logo.png", "\x00PNG\n")
     shell.variables["EDITOR"] = "sed -i s/db1/db2/"
     page.run("put app/db/host")
@@ -124,11 +124,9 @@ def check_imports(page, shell, admin):
     page.run("export --prefix")
     shell.run(f"./anchor.pyz {re.search(r'undo [0-9].*', printed)[0]} --yes")
     assert values(admin, "app/") == before
-    page.run("other:8001", {"other:8001": "localhost:8002"})
+    assert json.loads(shell.read("app.jsonl")) == {"key": "app/flag", "value": "imported"}
     page.run("consul", CONSUL_EXPORT)
-    assert values(admin, "app/") == before | {"flag": b"imported", "c": b"1"}
-    page.run("--strip-prefix")
-    assert values(admin, "copy/") == {"flag": b"imported"}
+    assert values(admin, "app/") == before | {"c": b"1"}
 
 
 def test_history(page, shell, admin):
@@ -237,7 +235,8 @@ def test_secrets(page, shell, admin, sops_directory):
     page.run("pyz encrypt")
     apply = page.take("import shop.env")
     shell.run(apply)
-    assert page.run("pyz decrypt") == "db1"
+    assert page.run("grep DB_PASSWORD") == "db1"
+    check_readable_diff(page, shell)
     assert page.run("reencrypt --file").endswith("1 value is re-encrypted")
     assert "Changed 1 key " in shell.run(apply)
     assert page.run("exec shop/") == "db1"
@@ -256,13 +255,21 @@ def test_secrets(page, shell, admin, sops_directory):
     check_move_from_sops(page, shell)
 
 
+def check_readable_diff(page, shell):
+    assert page.run("decrypt --file") == "POOL=20\nDB_PASSWORD=db1"
+    shell.run("git init -q && git add shop.env")
+    page.run(".gitattributes")
+    page.run("git config")
+    assert shell.run("git --no-pager diff --cached").endswith("+POOL=20\n+DB_PASSWORD=db1")
+
+
 def check_move_from_sops(page, shell):
     shell.variables["SOPS_AGE_KEY_FILE"] = "my.key"
-    awkward = "a $b #c 'd'"
-    shell.write("old.env", f"# A comment\npool=20\nDB_PASSWORD={awkward}\nAPI_TOKEN=t\n")
+    awkward = "a $b #c"
+    shell.write("old.env", f"# A comment\npool=20\nDB_PASSWORD='{awkward}'\nAPI_TOKEN=t\n")
     shell.run(f"sops encrypt --in-place --age {shell.read('recipients.txt').split()[0]} old.env")
     shell.run("./anchor.pyz import old.env --prefix billing/", code=1)
-    assert "sops decrypt --output-type json old.env |" in shell.errors
+    assert "import <(sops decrypt old.env)" in shell.errors
     page.run("sops decrypt")
     page.run("export billing.env")
     assert "pool=20\n" in shell.read("billing.env")
