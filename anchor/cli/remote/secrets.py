@@ -38,6 +38,8 @@ def plain_text_error(plan: RunSubcommand, key: bytes) -> SecretError:
         advice = "pass --recipient to encrypt it, or --allow-plain to store it in clear"
     elif plan.subcommand == "import":
         advice = f"replace its value in the input with one from 'anchor.pyz encrypt', or {advice}"
+    elif plan.subcommand == "copy":
+        advice = f"name only the other keys, or {advice}"
     reason = Effect.NONE.explain("is encrypted, and plain text would replace it", "written")
     return SecretError(key, f"{reason}; {advice}", PRECONDITION_FAILED)
 
