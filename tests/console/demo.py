@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
+from anchor.client.encryption import encrypt, new_key_pair
 from anchor.conventions import instances
 from tests.api.kv.instance_keys import keys_of
 from tests.cluster.harness.secure import new_token
@@ -28,6 +29,7 @@ def in_use(cluster):
     node = cluster.nodes[0]
     tokens = _add_users(node)
     _import_keys(node)
+    _import_environments(node)
     _edit_configuration(node, tokens)
     _register_services(node, tokens["checkout"])
     _queue_for_locks(node, tokens["checkout"])
@@ -95,6 +97,33 @@ def _import_keys(node):
     lines = "".join(json.dumps({"key": k, "value": v}) + "\n" for k, v in values.items())
     _send(node, "POST", "/kv", lines, Content_Type="application/x-ndjson")
     _send(node, "PUT", "/kv/certificates/shop.der", b"\x30\x82" + randomness.randbytes(900))
+
+
+def _import_environments(node):
+    """Store 60 settings of the shop in each of three environments, which differ in a few."""
+    for number, environment in enumerate(("dev", "staging", "prod")):
+        recipients, is_live = [new_key_pair()[1]], environment == "prod"
+        values = {
+            "banner": "Free shipping until Sunday" if is_live else "",
+            "db/host": f"db.{environment}.internal",
+            "db/password": encrypt(b"hunter2", recipients),
+            "db/pool": str((5, 40, 20)[number]),
+            "db/port": "5432",
+            "features/gift-cards": json.dumps(not is_live),
+            "features/new-checkout": "true",
+            "limits.json": _settings("shop", timeout_ms=2000 if is_live else 800),
+            "log-level": "info" if is_live else "debug\n",
+            "payments/api-key": encrypt(b"sk_1234", recipients),
+            "tls/ca.der": b"\x30\x82" + bytes(900),
+            "features/old-cart" if is_live else "features/fast-search": "true",
+        }
+        for service in SERVICES:
+            usual = {"url": f"http://{service}.internal:8080", "timeout": "2s", "retries": "3"}
+            usual |= {"cache/ttl": "5m", "cache/size": "10000", "replicas": "3"}
+            usual |= {"rate-limit": "200/s", "tracing": "false"}
+            values |= {f"services/{service}/{name}": value for name, value in usual.items()}
+        for name, value in values.items():
+            _send(node, "PUT", f"/kv/{environment}/shop/{name}", value)
 
 
 def _edit_configuration(node, tokens):

@@ -92,3 +92,30 @@ def start_editing(page, key):
 def review_and_save(page):
     press(page, "Review")
     submit(page, "Save")
+
+
+def put_values(node, prefix, values):
+    for name, value in values.items():
+        put(node, prefix + name, value)
+
+
+def values_of(node, prefix):
+    """Return the text values of a prefix by their names."""
+    _, body = send(node, "GET", f"/kv?prefix={quote(prefix)}&values=true")
+    return {each["key"].removeprefix(prefix): each["value"] for each in json.loads(body)["entries"]}
+
+
+def setting(page, name):
+    """Return a row of the table of settings or of a comparison."""
+    return page.get_by_role("row").filter(has=page.get_by_role("link", name=name, exact=True))
+
+
+def setting_field(page, name):
+    return page.get_by_label(f"Value of {name}", exact=True)
+
+
+def add_setting(page, name, value):
+    press(page, "Add a key")
+    page.keyboard.insert_text(name)
+    page.keyboard.press("Tab")
+    page.keyboard.insert_text(value)

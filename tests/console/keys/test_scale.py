@@ -115,13 +115,13 @@ def test_the_views_recover_from_a_restart(tabs, lone_cluster):
     expect(history.locator(".history-entry")).to_have_count(2)
 
 
-def test_a_folder_of_20000_keys_is_counted_and_end_goes_to_its_last_key(tabs, tmp_path):
+def test_a_folder_of_20000_keys_is_shown_in_part_and_end_goes_to_its_last_key(tabs, tmp_path):
     with running_cluster(tmp_path, 1) as cluster:
         put_all(cluster.nodes[0], (f"big/{number:05}" for number in range(20_000)))
         put_all(cluster.nodes[0], (f"later{number}" for number in range(50)))
         page = tabs.open(cluster.nodes[0], "keys")
         row(page, "big/").click()
-        expect(page.locator(".stats")).to_contain_text("20,000")
+        expect(page.get_by_text("This table is incomplete")).to_be_visible()
         expect(row(page, "big/00000")).to_be_visible()
         page.keyboard.press("End")
         expect(row(page, "big/19999")).to_be_in_viewport(timeout=30_000)

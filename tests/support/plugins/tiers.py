@@ -37,6 +37,7 @@ PATHS = {  # the longest path that matches decides
     "tests/console": EXTENDED,
     "tests/console/keys/test_drafts.py": SYSTEM,
     "tests/console/keys/test_review.py": SYSTEM,
+    "tests/console/keys/test_settings_story.py": SYSTEM,
     "tests/console/people/test_story.py": SYSTEM,
     "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,

@@ -16,7 +16,8 @@ export function listenForShortcuts(user, signal) {
     const isSequence = event.timeStamp - sequenceStart < SEQUENCE_MS;
     sequenceStart = event.key === "g" ? event.timeStamp : -Infinity;
     const view = isSequence && allowedViews(user).find(({ name }) => name[0] === event.key);
-    const search = event.key === "/" && document.querySelector("main input[type=search]");
+    const search = event.key === "/" && [...document.querySelectorAll("main input[type=search]")]
+      .find((each) => each.checkVisibility({ visibilityProperty: true }));
     if (view) location.hash = href(view.name);
     else if (search) search.focus();
     else if (event.key === "?") showShortcuts(user);

@@ -76,5 +76,6 @@ export function hexDump(bytes, width = 16) {
 
 /** Return whether two values have the same bytes. */
 export function isSame(left, right) {
+  if (left === right) return true;
   return left.length === right.length && left.every((byte, index) => byte === right[index]);
 }

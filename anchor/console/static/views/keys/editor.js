@@ -14,7 +14,7 @@ import { isEncrypted, isSame } from "../../lib/values.js";
 import { expiryField } from "./expiry-field.js";
 import { describeEnds } from "./expiry.js";
 import { writeKey } from "./requests.js";
-import { reviewChange } from "./review.js";
+import { exposesSecret, guardForm, reviewChange, secretNotice } from "./review.js";
 import { checkSyntax } from "./syntax.js";
 import { valueField } from "./value-field.js";
 
@@ -60,9 +60,8 @@ export function openEditor({ key, entry = null, isNew, restored }, { user, wrote
 
   function startReview() {
     const change = { key: currentKey(), bytes: value.read(), previous: base?.bytes ?? null };
-    // Text that was typed into ciphertext is plain text too, although the marker is still there.
-    const exposesSecret = isEncrypted(initial) ? !isSame(change.bytes, initial) : isSecret();
-    setReview(reviewChange({ ...change, exposesSecret, hasConflict: !conflict.hidden }, edit));
+    const isExposed = exposesSecret(initial, change.previous, change.bytes);
+    setReview(reviewChange({ ...change, isExposed, hasConflict: !conflict.hidden }, edit));
     review.element.focus();
   }
 
@@ -144,8 +143,7 @@ export function openEditor({ key, entry = null, isNew, restored }, { user, wrote
     title: isNew ? "New key" : `${restored ? "Restore" : "Edit"} ${spell(key)}`,
     body: [
       conflict,
-      isSecret() && notice("info", "The console cannot decrypt or encrypt this value. To set a " +
-        "new secret, use ", h("code", "anchor.pyz put KEY --recipient"), "."),
+      isSecret() && secretNotice(),
       isNew && field("Key", name, "Slashes make folders. \\xNN stands for one byte."),
       steps,
       h(".columns.keys-options", expiry.element, message.element),
@@ -159,19 +157,9 @@ export function openEditor({ key, entry = null, isNew, restored }, { user, wrote
   const form = conflict.closest("form");
   const submit = form.querySelector("[type=submit]");
   submit.before(back);
-  // Neither a double click nor a held key may skip the review.
-  submit.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
   name.addEventListener("input", value.checkSoon);
   form.addEventListener("input", () => (isDirty = true));
-  form.parentElement.addEventListener("keydown", (event) => {
-    if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
-      event.preventDefault();
-      if (!event.repeat) form.requestSubmit();
-    } else if (event.key === "Escape" && isDirty) {
-      event.preventDefault(); // so that one key press cannot discard the edits
-      form.querySelector("footer button").focus();
-    }
-  });
+  guardForm(form, () => isDirty);
   if (restored) {
     expiry.rebase(entry);
     startReview();

@@ -1,6 +1,7 @@
 // The Keys view: a tree with a search, beside the selected key or prefix.
 //
-// Its parameters are `key` or `prefix`, and `search` with `match=prefix` or without.
+// Its parameters are `key` or `prefix`, `compare` for a second prefix, and `search` with
+// `match=prefix` or without.
 
 import { button, searchInput, segmented } from "../../components/controls.js";
 import { emptyState } from "../../components/states.js";
@@ -22,6 +23,7 @@ const MATCHES = { text: "Contains", prefix: "Prefix" };
  * @property {import("../../lib/user.js").User} user
  * @property {AbortSignal} signal Aborted when the part is replaced.
  * @property {function({name: string, isPrefix: boolean}|null): void} select
+ * @property {function(boolean): void} setBrowsing Shows the tree or the prefix, if only one fits.
  * @property {function(string, {reveal: boolean}=): void} wrote Reports this tab's own write.
  */
 
@@ -32,6 +34,7 @@ export function mount(root, context) {
   const [browser, pane] = [slot(signal), slot(signal)];
   const matches = h(".row");
   let selection = null;
+  let isBrowsing = false; // On a phone, opening a folder must not hide the tree.
   let typing;
 
   const search = searchInput("Search keys", {
@@ -56,7 +59,13 @@ export function mount(root, context) {
   function select(wanted) {
     const name = wanted && spell(wanted.name);
     const params = wanted?.isPrefix ? { key: "", prefix: name } : { key: name, prefix: "" };
-    context.setParams(params);
+    context.setParams({ ...params, compare: "" });
+    setBrowsing(true);
+  }
+
+  function setBrowsing(value) {
+    isBrowsing = value;
+    if (value) context.setParams({ compare: "" });
     show();
   }
 
@@ -73,10 +82,13 @@ export function mount(root, context) {
     const text = parseSpelling(params.get("search") ?? "");
     const match = params.get("match") === "prefix" ? "prefix" : "text";
     const hadFocus = root.contains(document.activeElement) && document.activeElement;
-    const shared = { user, select, wrote };
+    const shared = { user, select, setBrowsing, wrote };
     selection = name ? { name, isPrefix: !params.has("key") } : null;
-    root.classList.toggle("has-key", selection?.isPrefix === false);
+    const other = selection?.isPrefix ? parseSpelling(params.get("compare") ?? "") : "";
+    const hasDetail = Boolean(selection) && !(selection.isPrefix && isBrowsing);
+    root.classList.toggle("has-detail", hasDetail);
     root.classList.toggle("has-prefix", selection?.isPrefix === true);
+    root.classList.toggle("has-comparison", Boolean(other));
     const choose = (value) => setSearch({ match: value === "prefix" ? value : "" });
     patch(matches, segmented("Match", MATCHES, match, choose));
     browser.fill(text && `${match}:${text}`, (partSignal) => {
@@ -85,14 +97,15 @@ export function mount(root, context) {
       return part;
     });
     browser.part.setSelection(selection);
-    pane.fill(JSON.stringify(selection), (partSignal) => {
+    pane.fill(JSON.stringify([selection, other]), (partSignal) => {
       if (!selection) return showNothing(detail);
       const open = selection.isPrefix ? showPrefix : showKey;
-      return open(detail, name, { ...shared, signal: partSignal });
+      return open(detail, name, { ...shared, other, signal: partSignal });
     });
     // At phone width the two panes replace each other, and the focus follows.
     if (hadFocus && !hadFocus.checkVisibility({ visibilityProperty: true })) {
-      (root.classList.contains("has-key") ? detail.querySelector("button") : browser.part).focus();
+      const first = [...detail.querySelectorAll("button")].find((each) => each.checkVisibility());
+      (hasDetail ? first : browser.part).focus();
     }
   }
 
@@ -104,7 +117,7 @@ export function mount(root, context) {
 
   function navigate() {
     searchField.value = context.params.get("search") ?? "";
-    show();
+    setBrowsing(false);
     browser.part.reveal(selection);
   }
 

@@ -1,84 +1,119 @@
-// The selected prefix: its size, its latest changes, and what the user can do with it.
+// The selected prefix: a table of its settings, alone or beside those of another prefix.
 
-import { button } from "../../components/controls.js";
-import { stat, timestamp } from "../../components/display.js";
-import { errorState, loadingState } from "../../components/states.js";
-import { table } from "../../components/table.js";
+import { button, field, input, searchInput } from "../../components/controls.js";
+import { dialog } from "../../components/dialog.js";
+import { notice } from "../../components/display.js";
+import { emptyState, errorState, loadingState } from "../../components/states.js";
 import { reloader } from "../../lib/changes.js";
 import { h, patch } from "../../lib/dom.js";
-import { formatBytes, formatCount } from "../../lib/format.js";
-import { bytesOf, fromJson, spell } from "../../lib/keys.js";
+import { plural, sentence } from "../../lib/format.js";
+import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { confirmPrefixDeletion } from "./deletion.js";
 import { heading, viewLink } from "./heading.js";
-import { listKeys, recentChanges } from "./requests.js";
+import { comparisonTable } from "./settings/comparison.js";
+import { loadListing } from "./settings/listing.js";
+import { settingsTable } from "./settings/table.js";
+import { SEPARATOR } from "./tree.js";
 
-const SHOWN_CHANGES = 12;
-const MAX_PAGES = 50; // of 1,000 keys
-
-/** Show a prefix in `container`. Return `changed(keys)` and `reload()` to keep it up to date. */
+/**
+ * Show a prefix in `container`, compared with the prefix `context.other` unless that is empty.
+ * Return `changed(keys)` and `reload()` to keep it up to date.
+ */
 export function showPrefix(container, prefix, context) {
-  const { user, signal } = context;
-  const mayRead = user.mayReadPrefix(bytesOf(prefix));
-  const remove = () => confirmPrefixDeletion(prefix, context);
-  const controls = [
-    viewLink("History", "history", { prefix: spell(prefix) }),
-    viewLink("Usage", "usage", { prefix: spell(prefix) }),
-    mayRead && user.mayWritePrefix(bytesOf(prefix)) &&
-      button("Delete all", { icon: "trash", onclick: remove }),
-  ];
-  const body = h(".keys-summary", loadingState());
+  const { user, signal, other, setBrowsing } = context;
+  const prefixes = other ? [prefix, other] : [prefix];
+  const render = other ? comparisonTable(draw) : settingsTable;
+  const search = searchInput("Filter by name or value", { oninput: draw });
+  const [tools, body] = [h(".row"), h(".settings-body", loadingState())];
+  let listings = null;
+  let failure = null;
 
   async function load() {
-    const totals = await countKeys(prefix, signal);
-    const changes = await recentChanges(prefix, SHOWN_CHANGES, signal);
-    patch(body, figures(totals, mayRead), changes.length > 0 && changeTable(changes, prefix));
+    listings = await Promise.all(prefixes.map((each) => loadListing(each, signal)));
+    failure = null;
+    draw();
   }
 
-  container.replaceChildren(heading(prefix, controls), body);
-  const onError = (error) => patch(body, errorState(error, loader.now));
+  function onError(error) {
+    failure = error;
+    if (error.status >= 400 && error.status < 500) listings = null;
+    draw();
+  }
+
+  function draw() {
+    if (!listings) {
+      patch(tools);
+      patch(body, failure ? errorState(failure, loader.now) : loadingState());
+      return;
+    }
+    const filter = search.querySelector("input").value;
+    const { summary, controls, remark, content } = render(listings, filter, context);
+    const stale = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;
+    const title = filter ? "No matching keys in this table" : "No keys";
+    const isIncomplete = listings.some(({ next }) => next !== null);
+    patch(tools, h("span.small.muted", summary, isIncomplete && " · incomplete"), controls,
+      !other && button("Compare with…", { key: "compare", onclick: () => askForOther(prefix) }));
+    patch(body,
+      h(".settings-remarks", stale && notice("warn", stale), remark,
+        listings.map((listing) => gaps(listing, user))),
+      content || emptyState({ icon: filter ? "search" : "key", title }));
+  }
+
+  /** A change beyond the end of an incomplete table does not affect it. */
+  function isShown(key) {
+    return prefixes.some((each, index) =>
+      key.startsWith(each) && key <= (listings?.[index].next ?? key));
+  }
+
+  const controls = other ? comparisonLinks(prefix, other) : prefixControls(prefix, context);
+  const open = button("Show the settings", { kind: "primary", class: "settings-open",
+    onclick: () => setBrowsing(false) });
+  container.replaceChildren(heading(prefix, [open, controls], () => setBrowsing(true)),
+    h(".settings", { class: other && "compared" }, h(".row.settings-tools", search, tools), body));
   const loader = reloader(load, { signal, onError });
-  return {
-    changed: (keys) => (!keys || keys.some((key) => key.startsWith(prefix))) && loader.soon(),
-    reload: loader.now,
-  };
+  return { changed: (keys) => (!keys || keys.some(isShown)) && loader.soon(), reload: loader.now };
 }
 
-/** A count that `isPartial` ends after MAX_PAGES, because the Usage view counts a huge prefix. */
-async function countKeys(prefix, signal) {
-  const totals = { keys: 0, bytes: 0, expiring: 0 };
-  let after = "";
-  for (let pages = 0; after !== null && pages < MAX_PAGES; pages++) {
-    const { items, next } = await listKeys({ prefix, after }, signal);
-    totals.keys += items.length;
-    totals.bytes += items.reduce((sum, item) => sum + item.size, 0);
-    totals.expiring += items.filter((item) => item.ends).length;
-    after = next;
-  }
-  return { ...totals, isPartial: after !== null };
-}
-
-function figures({ keys, bytes, expiring, isPartial }, mayRead) {
-  const more = isPartial ? "+" : "";
-  return h(".stats",
-    stat(mayRead ? "Keys" : "Readable keys", formatCount(keys) + more),
-    stat("Size of the values", formatBytes(bytes) + more),
-    stat("Expiring keys", formatCount(expiring) + more));
-}
-
-function changeTable(changes, prefix) {
-  const link = ({ revision, key, key_encoding }) => {
-    const name = fromJson(key, key_encoding);
-    const url = href("history", { prefix: spell(prefix), revision });
-    return h("a.mono", { href: url }, spell(name.slice(prefix.length) || name));
-  };
-  const columns = [
-    { label: "Time", cell: (change) => timestamp(change.time) },
-    { label: "Author", cell: (change) => change.author },
-    { label: "Change", cell: (change) => change.type },
-    { label: "Key", cell: link, grow: true },
+function prefixControls(prefix, context) {
+  const { user } = context;
+  const remove = () => confirmPrefixDeletion(prefix, context);
+  return [
+    viewLink("History", "history", { prefix: spell(prefix) }),
+    viewLink("Usage", "usage", { prefix: spell(prefix) }),
+    user.mayReadPrefix(bytesOf(prefix)) && user.mayWritePrefix(bytesOf(prefix)) &&
+      button("Delete all", { icon: "trash", onclick: remove }),
   ];
-  const key = (change) => `${change.revision}:${change.key}`;
-  const label = "Latest changes";
-  return [h("h3", label), table({ label, columns, rows: changes, key })];
+}
+
+function comparisonLinks(prefix, other) {
+  return [
+    h("a.button", { href: comparisonHref(other, prefix) }, "Swap the direction"),
+    h("a.button", { href: comparisonHref(prefix, "") }, "Stop comparing"),
+  ];
+}
+
+function comparisonHref(source, target) {
+  return href("keys", { prefix: spell(source), compare: spell(target) });
+}
+
+async function askForOther(prefix) {
+  const control = input({ class: "mono", required: true, autofocus: true });
+  const body = field("Compare with", control,
+    `Another prefix. You can then copy keys from ${spell(prefix)} to it.`);
+  if (!await dialog({ title: `Compare ${spell(prefix)}`, body, confirmLabel: "Compare" })) return;
+  const other = parseSpelling(control.value);
+  const lacksSeparator = prefix.endsWith(SEPARATOR) && !other.endsWith(SEPARATOR);
+  location.hash = comparisonHref(prefix, lacksSeparator ? other + SEPARATOR : other);
+}
+
+/** Return notices about the keys that a Listing may lack. */
+function gaps({ prefix, entries, next }, user) {
+  return [
+    next !== null && notice("warn", "This table is incomplete. It has the first " +
+      `${plural(entries.size, "key")} of ${spell(prefix)}, up to ${spell(next)}, and the filter ` +
+      "searches only those. Open a longer prefix, or use the search of all keys."),
+    !user.mayReadPrefix(bytesOf(prefix)) &&
+      notice("info", `This table has only the keys of ${spell(prefix)} that you may read.`),
+  ];
 }

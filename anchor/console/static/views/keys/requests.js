@@ -27,6 +27,16 @@ export async function listKeys({ prefix, after = "", contains = "", delimiter, l
   return { items, next: page.next && fromJson(page.next, page.next_encoding) };
 }
 
+/** List the readable keys with their values. Return the `entries` and the `next` cursor. */
+export async function listEntries({ prefix, after, limit }, signal) {
+  const range = { prefix: bytesOf(prefix), after: after ? bytesOf(after) : null };
+  const query = { ...range, limit, readable: true, values: true };
+  const page = await getJson("/kv", { query, signal });
+  const entries = page.entries
+    .map((entry) => ({ ...toEntry(entry), key: fromJson(entry.key, entry.key_encoding) }));
+  return { entries, next: page.next && fromJson(page.next, page.next_encoding) };
+}
+
 /** Return a key's Entry, or null if it does not exist. */
 export async function readKey(key, signal) {
   try {
@@ -49,19 +59,27 @@ export async function readChange(key, revision, signal) {
   }
 }
 
-/** Return the newest changes to the readable keys of a prefix. */
-export async function recentChanges(prefix, limit, signal) {
-  const query = { prefix: bytesOf(prefix), order: "desc", readable: true, limit };
-  return (await getJson("/history", { query, signal })).changes;
-}
-
 /**
  * Write a key if it is still `base`, an Entry or null. `lifetime` has `ttl`, `keep_ttl` or neither.
  * Return whether it `succeeded`, and the `revision` or else the `current` Entry.
  */
 export function writeKey(key, base, bytes, lifetime, message) {
-  const value = { value: btoa(fromBytes(bytes)), encoding: "base64" };
-  return ifUnchanged(key, base, { ...keyFields("put", key), ...value, ...lifetime }, message);
+  return ifUnchanged(key, base, put(key, bytes, lifetime), message);
+}
+
+/**
+ * Store the `bytes` of each `key`, or delete it for null, if every key is still its `base`. A key
+ * keeps its TTL or session. The result is that of `writeKey`, but `current` is an array.
+ */
+export async function writeKeys(changes, message) {
+  const write = ({ key, base, bytes }) =>
+    bytes ? put(key, bytes, base?.ends && { keep_ttl: true }) : keyFields("delete", key);
+  const { succeeded, revision, results } = await transact({
+    if: changes.map(({ key, base }) => isStill(key, base)),
+    then: changes.map(write),
+    else: changes.map(({ key }) => keyFields("get", key)),
+  }, message);
+  return succeeded ? { succeeded, revision } : { succeeded, current: results.map(toEntry) };
 }
 
 /** Delete a key if it is still `base`. The result is that of `writeKey`. */
@@ -77,10 +95,18 @@ export function deletePrefix(prefix, revision, message) {
 }
 
 async function ifUnchanged(key, base, operation, message) {
-  const condition = { ...keyFields("key", key), mod_index: base?.mod_index ?? 0 };
-  const json = { if: [condition], then: [operation], else: [keyFields("get", key)] };
+  const json = { if: [isStill(key, base)], then: [operation], else: [keyFields("get", key)] };
   const { succeeded, revision, results } = await transact(json, message);
   return succeeded ? { succeeded, revision } : { succeeded, current: toEntry(results[0]) };
+}
+
+function isStill(key, base) {
+  return { ...keyFields("key", key), mod_index: base?.mod_index ?? 0 };
+}
+
+function put(key, bytes, lifetime) {
+  const value = { value: btoa(fromBytes(bytes)), encoding: "base64" };
+  return { ...keyFields("put", key), ...value, ...lifetime };
 }
 
 function transact(json, message) {

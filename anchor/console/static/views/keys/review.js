@@ -5,26 +5,28 @@ import { diffView } from "../../components/diff.js";
 import { notice } from "../../components/display.js";
 import { h, patch } from "../../lib/dom.js";
 import { sentence } from "../../lib/format.js";
+import { isEncrypted, isSame } from "../../lib/values.js";
 import { checkSyntax, describeError } from "./syntax.js";
 
 const PLAIN_TEXT = "The value is encrypted, but your text would be stored without encryption";
 
 /**
- * Return an `element` that compares `bytes` with the `previous` value, which may be null. Once the
- * promise `checked` has resolved, the element has a required checkbox for each question, which a
- * double click cannot pass. `edit(position)` returns to the editor. A change that `exposesSecret`
- * is not sent to the node's syntax check.
+ * Return an `element` that compares `bytes` with the `previous` value. Either may be null, and
+ * `diff` can replace the comparison. Once the promise `checked` has resolved, the element has a
+ * required checkbox for each question, which a double click cannot pass. `edit(position)` returns
+ * to the editor, if there is one. A change that `isExposed` is not sent to the syntax check.
  */
-export function reviewChange({ key, bytes, previous, exposesSecret, hasConflict }, edit) {
+export function reviewChange({ key, bytes, previous, isExposed, hasConflict, diff }, edit) {
   const consent = (label) => checkbox(label, { required: true });
+  const overwrite = previous ? "Overwrite the stored value" : "Create the key again";
   const findings = h(".stack", h("p.muted", { role: "status" }, "Checking the syntax…"));
   const element = h("section.stack.keys-review", { "aria-label": "Review", tabindex: -1 },
-    hasConflict && consent(previous ? "Overwrite the stored value" : "Create the key again"),
+    hasConflict && consent(bytes ? overwrite : "Delete the new version"),
     findings,
-    diffView(previous, bytes, ["Stored now", "After saving"]));
+    diff ?? diffView(previous, bytes, ["Stored now", "After saving"]));
 
   function show({ error, warning, failure }) {
-    const link = error &&
+    const link = error && edit &&
       button(`Go to line ${error.line}`, { small: true, onclick: () => edit(error) });
     const problem = warning ? sentence(warning) : error && describeError(error);
     patch(findings,
@@ -33,6 +35,34 @@ export function reviewChange({ key, bytes, previous, exposesSecret, hasConflict 
       problem && h(".row", warning && consent("Save it anyway"), h(".spacer"), link));
   }
 
-  const result = exposesSecret ? { warning: PLAIN_TEXT } : checkSyntax({ key, bytes, previous });
+  const result = isExposed ? { warning: PLAIN_TEXT } : checkSyntax({ key, bytes, previous });
   return { element, checked: Promise.resolve(result).then(show) };
+}
+
+/** Return whether `bytes`, edited from `initial`, are plain text in the place of a secret. */
+export function exposesSecret(initial, previous, bytes) {
+  // Text that was typed into ciphertext is plain text too, although the marker is still there.
+  return isEncrypted(initial) ? !isSame(bytes, initial) : isEncrypted(previous);
+}
+
+/** Return the notice above the editor of an encrypted value. */
+export function secretNotice() {
+  return notice("info", "The console cannot decrypt or encrypt this value. To set a new secret, " +
+    "use ", h("code", "anchor.pyz put KEY --recipient"), ".");
+}
+
+/** Let Ctrl+Enter submit a dialog's form, and keep single gestures from doing too much. */
+export function guardForm(form, isDirty) {
+  // Neither a double click nor a held key may skip the review.
+  form.querySelector("[type=submit]")
+    .addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
+  form.parentElement.addEventListener("keydown", (event) => {
+    if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
+      event.preventDefault();
+      if (!event.repeat) form.requestSubmit();
+    } else if (event.key === "Escape" && isDirty()) {
+      event.preventDefault(); // so that one key press cannot discard the edits
+      form.querySelector("footer button").focus();
+    }
+  });
 }

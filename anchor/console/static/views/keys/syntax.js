@@ -18,7 +18,7 @@ let running = null;
  */
 export async function checkSyntax({ key, bytes, previous }, isObsolete = () => false) {
   while (running) await running;
-  const value = toText(bytes);
+  const value = bytes && toText(bytes);
   if (value === null || isEncrypted(bytes) || isObsolete()) return {};
   const json = { key: spell(key), value, previous: (previous && toText(previous)) ?? undefined };
   running = requestJson("POST", "/syntax", { json, timeoutMs: TIMEOUT_MS })

@@ -92,7 +92,7 @@ function splitWhitespace(text) {
 }
 
 /** Return a sentence about the whitespace around a text, which is otherwise easy to miss. */
-function describeWhitespace(text) {
+export function describeWhitespace(text) {
   const [leading, , trailing] = splitWhitespace(text);
   const name = (spaces) => WHITESPACE[spaces] ??
     (/^ +$/.test(spaces) ? `${spaces.length} spaces` : `${spaces.length} whitespace characters`);
