@@ -5,7 +5,7 @@ compactions are behind. A member reacts in two steps.
 
 - From :data:`BULK_BACKLOG` on, bulk writes wait in the queue of the node that received them, and a
   leader rejects forwarded ones, which that node then retries. Small writes, such as lease
-  renewals, continue.
+  renewals, continue. A bulk write is one that stores or replaces 8 KiB or more.
 - From :data:`FULL_BACKLOG` on, the member proposes and applies nothing, and acknowledges no further
   entries. The leader's window then bounds what the member still receives.
 
