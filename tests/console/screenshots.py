@@ -5,7 +5,8 @@ and load. A view can have parameters, as in ``keys?key=config/checkout/settings`
 in ``SCENES`` stand for states of the table of settings, which need the data.
 
 ``examples/console.png`` is the light result of ``cluster --only full --wait 60 --height 676
---scale 1.5 --warm-up 20``, on an idle machine.
+--scale 1.5 --warm-up 20``, on an idle machine. ``examples/compare.png`` is that of
+``settings-compare --only full``.
 """
 
 from __future__ import annotations
