@@ -47,7 +47,7 @@ _HISTORY = tuple(
 )
 
 INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
-    "ada5cf3": tuple(
+    "0.1.0-protocol3": tuple(
         Correction(
             request,
             "The default value limit is etcd's 1.5 MiB instead of 1 MiB.",
@@ -56,13 +56,13 @@ INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         for request, paths in _PLANS.items()
         for path in paths
     ),
-    "48be48a": (*_PROTOCOLS_5_AND_6, *_HISTORY),
-    "bc17e58": (*_PROTOCOLS_5_AND_6, *_HISTORY),
-    "6a110e1": (*_PROTOCOLS_5_AND_6, *_HISTORY),
-    "1d8676c": _HISTORY,
-    "dd3d6ee": _HISTORY,
+    "0.1.0-protocol4": (*_PROTOCOLS_5_AND_6, *_HISTORY),
+    "0.3.0": (*_PROTOCOLS_5_AND_6, *_HISTORY),
+    "0.4.0": (*_PROTOCOLS_5_AND_6, *_HISTORY),
+    "0.5.0": _HISTORY,
+    "0.6.0": _HISTORY,
 }
-"""Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
+"""Corrections of ``anchor.client`` signatures and command-line parsing, by version."""
 
 _REWORDED = tuple(
     Correction(request, "A human-readable message was reworded.", where)
@@ -92,7 +92,7 @@ _DELETIONS = Correction("client.delete", _WAS_FALSE), Correction("client.delete_
 _TRUE_RESULTS = (*_DELETIONS, Correction("client.see_that_it_works", _WAS_FALSE))
 _VERSION = Correction("node2: GET /", "The index names the version.", "/body")
 RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
-    "ada5cf3": (
+    "0.1.0-protocol3": (
         Correction(
             "node2: PUT /kv/t, If-Unmodified-Since: Sun, 20 Dec 2026 09:55:14 GMT",
             "Keys have no modification date, so RFC 9110 §13.1.4 requires ignoring the condition.",
@@ -105,7 +105,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         *_IMPORT_AND_EXPORT,
         _SESSION_LIST,
     ),
-    "48be48a": (
+    "0.1.0-protocol4": (
         Correction("node2: GET /", "The human-readable index was reworded.", "/body"),
         *_TRUE_RESULTS,
         *_ETCD_VERSION,
@@ -115,26 +115,26 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
         *_IMPORT_AND_EXPORT,
         _SESSION_LIST,
     ),
-    "bc17e58": (
+    "0.3.0": (
         Correction("node2: GET /", "The human-readable index names the version.", "/body"),
         *_TRUE_RESULTS,
         *_ETCD_VERSION,
         _USERS,
         _RESTORE_ADVICE,
     ),
-    "6a110e1": (
+    "0.4.0": (
         Correction("node2: GET /", "The index names the version and /services.", "/body"),
         *_TRUE_RESULTS,
         _RESTORE_ADVICE,
     ),
-    "1d8676c": (_VERSION, *_TRUE_RESULTS, _RESTORE_ADVICE),
-    "dd3d6ee": (_VERSION, *_TRUE_RESULTS, _RESTORE_ADVICE),
-    "38e4eb3": (_VERSION, _RESTORE_ADVICE),
-    "90258d8": (_VERSION, _RESTORE_ADVICE),
-    "4ddc9c2": (_VERSION, _RESTORE_ADVICE),
-    "60255fc": (_RESTORE_ADVICE,),
+    "0.5.0": (_VERSION, *_TRUE_RESULTS, _RESTORE_ADVICE),
+    "0.6.0": (_VERSION, *_TRUE_RESULTS, _RESTORE_ADVICE),
+    "0.7.0": (_VERSION, _RESTORE_ADVICE),
+    "0.8.0": (_VERSION, _RESTORE_ADVICE),
+    "0.9.0": (_VERSION, _RESTORE_ADVICE),
+    "0.10.0": (_RESTORE_ADVICE,),
 }
-"""Corrections of HTTP responses, subcommand output and client results, by release."""
+"""Corrections of HTTP responses, subcommand output and client results, by version."""
 
 REWORDED_OUTPUT = [("1 keys are deleted\n", "1 key is deleted at revision 12\n")]
 """Old and new summaries in the history's transcript. The old had a wrong plural and no revision."""
@@ -150,11 +150,11 @@ _ON_A_NEWER_BACKUP = tuple(
     )
 )
 OLD_CLI_CORRECTIONS: dict[str, Sequence[Correction]] = {
-    "ada5cf3": _ON_A_NEWER_BACKUP,
-    "48be48a": (*_ON_A_NEWER_BACKUP, _USERS),
-    "bc17e58": (*_ON_A_NEWER_BACKUP, _USERS),
-    "6a110e1": _ON_A_NEWER_BACKUP,
-    "1d8676c": (),
+    "0.1.0-protocol3": _ON_A_NEWER_BACKUP,
+    "0.1.0-protocol4": (*_ON_A_NEWER_BACKUP, _USERS),
+    "0.3.0": (*_ON_A_NEWER_BACKUP, _USERS),
+    "0.4.0": _ON_A_NEWER_BACKUP,
+    "0.5.0": (),
 }
 """Corrections of what a release's own subcommands do against a current cluster."""
 

@@ -78,7 +78,7 @@ def offered_names(released, sources):
 
 
 def test_a_later_release_offers_only_the_exported_names():
-    later = Released("HEAD", protocol=7)
+    later = Released("later", "HEAD", protocol=7)
     assert offered_names(later, ROOT) == {
         package: importlib.import_module(package).__all__ for package in PUBLIC_PACKAGES
     }

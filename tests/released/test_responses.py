@@ -51,7 +51,7 @@ def test_the_released_interface_is_unchanged(released: Released, sources: Path) 
         for each in differences(interface_of(sources), interface_of(None))
         if not (each.where.endswith("/needed") and set(each.new) < set(each.old))  # now optional
     )
-    breaks = unexpected(found, INTERFACE_CORRECTIONS.get(str(released), ()))
+    breaks = unexpected(found, INTERFACE_CORRECTIONS.get(released.version, ()))
     assert not breaks, "\n".join(breaks)
 
 
@@ -73,8 +73,8 @@ def test_responses_match_the_release(
         old, mixed = before.result(), after.result()
     to_old, to_new = (differences(old.to_programs, each.to_programs) for each in (mixed, new))
     found = chain(differences(old.over_http, mixed.over_http), to_new)
-    breaks = unexpected(found, RESPONSE_CORRECTIONS.get(str(released), ()))
-    breaks += unexpected(to_old, OLD_CLI_CORRECTIONS.get(str(released), ()))
+    breaks = unexpected(found, RESPONSE_CORRECTIONS.get(released.version, ()))
+    breaks += unexpected(to_old, OLD_CLI_CORRECTIONS.get(released.version, ()))
     assert not breaks, "\n".join(breaks)
 
 

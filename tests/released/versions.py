@@ -16,26 +16,27 @@ CACHE = ROOT / ".cache"
 
 
 class Released(NamedTuple):
-    """A release, named by its last commit."""
+    """A release, named by its version."""
 
-    commit: str
+    version: str  # with a suffix if several releases have the same number
+    commit: str  # its last one
     protocol: int  # the newest protocol that it supports
 
     def __str__(self) -> str:
-        return self.commit[:7]
+        return self.version
 
 
 RELEASED = (
-    Released("ada5cf324aefb75b504d42c6e78f9933180a37a5", protocol=3),
-    Released("48be48a2d0c67b3bc6852571734b7bb6b4627cd8", protocol=4),
-    Released("bc17e58ebe49bb6a26ccd4907416e2dbe10e597e", protocol=5),
-    Released("6a110e139b4e8f77ad1411a663dafff25f11fabf", protocol=6),
-    Released("1d8676c1cb69b2a4c64553ac8d48368050327905", protocol=7),
-    Released("dd3d6eec14af478a760b436dc608fcc1dcf212bc", protocol=7),  # 0.6.0
-    Released("38e4eb3fb513bd4fc9db86281b53af9e4371f61d", protocol=7),  # 0.7.0
-    Released("90258d8c33baf255e5d59c3952ab802f3fa35332", protocol=7),  # 0.8.0
-    Released("4ddc9c23085f588a48f921215909b163f8f04a19", protocol=7),  # 0.9.0
-    Released("60255fc6b4b30827ad949dfda7b02f611d554ee4", protocol=7),  # 0.10.0
+    Released("0.1.0-protocol3", "ada5cf324aefb75b504d42c6e78f9933180a37a5", protocol=3),
+    Released("0.1.0-protocol4", "48be48a2d0c67b3bc6852571734b7bb6b4627cd8", protocol=4),
+    Released("0.3.0", "bc17e58ebe49bb6a26ccd4907416e2dbe10e597e", protocol=5),
+    Released("0.4.0", "6a110e139b4e8f77ad1411a663dafff25f11fabf", protocol=6),
+    Released("0.5.0", "1d8676c1cb69b2a4c64553ac8d48368050327905", protocol=7),
+    Released("0.6.0", "dd3d6eec14af478a760b436dc608fcc1dcf212bc", protocol=7),
+    Released("0.7.0", "38e4eb3fb513bd4fc9db86281b53af9e4371f61d", protocol=7),
+    Released("0.8.0", "90258d8c33baf255e5d59c3952ab802f3fa35332", protocol=7),
+    Released("0.9.0", "4ddc9c23085f588a48f921215909b163f8f04a19", protocol=7),
+    Released("0.10.0", "60255fc6b4b30827ad949dfda7b02f611d554ee4", protocol=7),
 )
 SINCE_PROTOCOL_5 = RELEASED[2:]
 """The releases with archives, a witness and ``anchor.testing``."""
