@@ -11,6 +11,10 @@ A request that arrives alone touches hundreds of pages that the processor's TLB 
 pages save most of those lookups. They are used only for the memory that is resident after the
 start, which holds the Python code. For later allocations they gave no further gain, and would bring
 back memory that a trim has returned.
+
+A follower with huge pages took 0.90 to 0.99 of the CPU time of one without them in the same
+cluster, and 0.94 on average. To measure it again, commit a version without the call of
+``use_huge_pages``, and run ``python -m tests.benchmarks put-1 --against COMMIT``.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ import gevent
 from anchor.event_loop import aligned_timers
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator
 
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
@@ -47,9 +51,9 @@ _MADV_COLLAPSE = 25  # since Linux 6.1; an older kernel rejects it
 _PRESENT = 1 << 63  # in an entry of /proc/self/pagemap
 HUGE_PAGE_BYTES = 2 << 20
 COLLAPSE_CHECK = 5
-"""This check creates the huge pages. A fork splits them, so it recurs every ``IDLE_CHECKS``."""
-FIRST_RESIDENT_SHARE, LATER_RESIDENT_SHARE = 0.5, 0.9
-"""How much of a range must be resident. Later, its holes are memory that a trim has returned."""
+"""This check creates the huge pages."""
+RESIDENT_SHARE = 0.5
+"""How much of a range must be resident to become a huge page."""
 
 
 def _is_glibc() -> bool:
@@ -73,17 +77,17 @@ def resident_bytes() -> int:
         return 0
 
 
-def resident_ranges(candidates: Iterable[int], share: float) -> list[int]:
-    """Return the addresses of those possible huge pages of which at least this share is resident.
+def resident_ranges() -> list[int]:
+    """Return the addresses of the possible huge pages of which enough is resident.
 
     ``mincore`` would be simpler, but systemd's filter ``@system-service`` denies it.
     """
     addresses, pages = [], HUGE_PAGE_BYTES // mmap.PAGESIZE
     with suppress(OSError), Path("/proc/self/pagemap").open("rb", buffering=0) as page_map:
-        for address in candidates:
+        for address in _anonymous_ranges():
             page_map.seek(8 * (address // mmap.PAGESIZE))
             entries = array("Q", page_map.read(8 * pages))
-            if sum(entry >= _PRESENT for entry in entries) >= share * pages:
+            if sum(entry >= _PRESENT for entry in entries) >= RESIDENT_SHARE * pages:
                 addresses.append(address)
     return addresses
 
@@ -114,7 +118,6 @@ def maintain_heap() -> None:
         return
     malloc_trim, in_thread = ctypes.CDLL(None).malloc_trim, gevent.get_hub().threadpool.apply
     initial_bytes = trimmed_bytes = resident_bytes()
-    huge_pages: list[int] = []
     checks = 0
     while True:
         gevent.sleep(aligned_timers.until(CHECK_SECONDS))
@@ -126,8 +129,4 @@ def maintain_heap() -> None:
             in_thread(malloc_trim, (ctypes.c_size_t(0),))
             trimmed_bytes = resident_bytes()
         if checks == COLLAPSE_CHECK:
-            huge_pages = in_thread(resident_ranges, (_anonymous_ranges(), FIRST_RESIDENT_SHARE))
-            in_thread(use_huge_pages, (huge_pages,))
-        elif checks % IDLE_CHECKS == COLLAPSE_CHECK:
-            untrimmed = in_thread(resident_ranges, (huge_pages, LATER_RESIDENT_SHARE))
-            in_thread(use_huge_pages, (untrimmed,))
+            in_thread(use_huge_pages, (in_thread(resident_ranges),))

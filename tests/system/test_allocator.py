@@ -47,13 +47,6 @@ def huge_mebibytes():
     rollup = pathlib.Path("/proc/self/smaps_rollup").read_text()
     return int(rollup.partition("AnonHugePages:")[2].split()[0]) >> 10
 
-def next_collapse():
-    original, done = allocator.use_huge_pages, []
-    allocator.use_huge_pages = lambda *arguments: done.append(original(*arguments))
-    while not done:
-        gevent.sleep(0.05)
-    allocator.use_huge_pages = original
-
 allocator.RETAINED_BYTES, allocator.IDLE_CHECKS = 0, 6
 allocator.configure()
 early = [b"x" * (1 << 20) for _ in range(40)]
@@ -66,8 +59,6 @@ kept = early[9::10], late[9::10]
 del early, late
 while allocator.resident_bytes() > before - (20 << 20):
     gevent.sleep(0.05)
-next_collapse()
-assert allocator.resident_bytes() < before - (20 << 20)
 """
 
 
@@ -98,7 +89,7 @@ def test_a_mostly_untouched_range_gets_no_huge_page() -> None:
     memory.madvise(mmap.MADV_NOHUGEPAGE)  # or a kernel that is set to "always" would fill it
     size = allocator.HUGE_PAGE_BYTES
     memory[offset : offset + size + size // 4] = b"x" * (size + size // 4)
-    found = allocator.resident_ranges(allocator._anonymous_ranges(), 0.5)
+    found = allocator.resident_ranges()
     assert [address + index * size in found for index in range(3)] == [True, False, False]
 
 
