@@ -223,7 +223,17 @@ class ProcessTarget:
             raise DeliveryError(f"the command {describe_exit(run.exit_code)} {when}")
 
     def _await_health(self, run: Run, command: Command, trial_seconds: float) -> None:
-        """Wait until the check passes after the trial, and note for how long it failed before."""
+        """Wait until the check passes after the trial, and note for how long it failed before.
+
+        For example, with a trial of 60 s, the checks begin 10 s after the start:
+
+        - If a check that began after 60 s passes, the command is healthy.
+        - If the check still fails at 80 s (``STARTUP_SECONDS`` later), the change fails.
+        - If ``exec`` is stopped at 40 s, the last check decides, which is why ``error`` outlives
+          the loop. Suppose that it has failed since the start, and that the previous command was
+          healthy after 12 s. Then 12 s and ``HANG_SECONDS`` have passed, and the change fails.
+          At 20 s, the command might still be starting, so the change gets no verdict.
+        """
         passed_at, longest_failure = clock(), 0.0
         trial_end = passed_at + trial_seconds
         self._expect_running(run, min(trial_seconds, FIRST_CHECK_SECONDS))

@@ -8,6 +8,10 @@ a slow cluster. Repeats that are read together share a renewal. A TTL must not s
 request was sent, so later ones cannot get the response of the running renewal. If that was slow,
 they get the TTL that it has left. Otherwise, or if little is left, they share one further renewal.
 
+For example, a lease has a TTL of 10 s, and its renewal runs from 0 s to 1.2 s. The repeats of 0.5 s
+and 1 s get a TTL of 8 s as soon as it ends. Had it run until 4 s, less than ``MIN_SHARE_LEFT`` of
+the TTL would be left, so the repeats would start one more renewal, and all get its response.
+
 Callbacks on the event loop read the requests, and send the responses if that needs no waiting. The
 call's own greenlet sends the other responses, and raises the errors.
 """

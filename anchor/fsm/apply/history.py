@@ -95,16 +95,19 @@ _HISTORY_PREFIXES = HISTORY_PREFIX, TOMBSTONE_PREFIX, PURGED_PREFIX, REVOCATION_
 
 
 class StagedHistory:
-    """Staged changes to the history."""
+    """The changes to the history that a few entries make, before they are written to the store."""
 
     def __init__(self, applied: AppliedState, kv: StagedKv) -> None:
         self._kv = kv
-        self.compacted = applied.compacted
-        self.trimmed = applied.trimmed
-        self.written_bytes = applied.written_bytes
-        self.time_us, self.time_clock_ms = applied.time_us, applied.time_clock_ms
-        self.run_after = applied.run_after
-        self.expiring_since = applied.expiring_since
+        # These continue the stored state, and become the next ``AppliedState``.
+        self.compacted = applied.compacted  # the oldest revision that can be read
+        self.trimmed = applied.trimmed  # the last revision whose record was deleted
+        self.written_bytes = applied.written_bytes  # of all records ever written
+        self.time_us = applied.time_us  # the current revision's Unix time, or 0 before protocol 5
+        self.time_clock_ms = applied.time_clock_ms  # the state machine's clock at that time
+        self.run_after = applied.run_after  # the wall clock has not jumped after this revision
+        self.expiring_since = applied.expiring_since  # later revisions changed only expiring keys
+        # The others describe only these entries.
         self.first_revision = 0  # the first revision, if these entries enabled revisions
         self.was_bumped = False
         self.revoked_at = 0  # the last revision at which these entries ended a large session
@@ -275,7 +278,8 @@ class StagedHistory:
             self.was_bumped = True
             self._restart_at(unused_revision(kv.revision, command.by_clock), context)
         context.trace.append(b"c%d %d " % (kv.revision, self.compacted))
-        return Status.DONE << 1, 0, context.index, 0, kv.revision, b""
+        flags, create_index, version, counts = Status.DONE << 1, 0, 0, b""
+        return flags, create_index, context.index, version, kv.revision, counts
 
     def _compact(self, command: Compact, context: EntryContext) -> None:
         """Advance the compaction revision and remove a bounded number of compacted records."""

@@ -112,6 +112,9 @@ class Sessions:
         self._dirty: list[bytes] = []
         self._stored_index = stored_index
         self._expiry_heap: list[tuple[int, bytes]] = []
+        # At the limit, ``_make_room`` evicts a session of ``_evictable``. That has written with a
+        # sequence number, has no keys, and was never used as a lease. Before protocol 7, it evicts
+        # one of ``_without_keys`` instead. Each queue skips the sessions that its test names.
         self._protected = ProtectedSessions()
         self.counts = self._protected.counts  # includes staged changes
         self._evictable = EvictionQueue(self._by_id, self._protected.__contains__)
