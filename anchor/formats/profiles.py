@@ -47,8 +47,11 @@ def choose(documents: Sequence[Document], wanted: str) -> list[int]:
         f"{number} (line {line}, "
         + (f"profile {printable(', '.join(profiles), 60)})" if profiles else "no profile)")
         for number, (line, profiles) in enumerate(documents[:_MAX_LISTED], 1)
-    ] + ["..."] * (len(documents) > _MAX_LISTED)
-    fault = f"there is no document {printable(min(names - numbers.keys()), 40)!r}; " * bool(wanted)
+    ]
+    if len(documents) > _MAX_LISTED:
+        listed.append("...")
+    missing = printable(min(names - numbers.keys()), 40)
+    fault = f"there is no document {missing!r}; " if wanted else ""
     raise ImportFormatError(
         f"{fault}the file has {counted(len(documents), 'document')}: {', '.join(listed)}; choose "
         "by number, as in --documents 1,2, or pass --documents all; later ones override"

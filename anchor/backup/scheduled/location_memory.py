@@ -88,7 +88,9 @@ class LocationMemory:
         if started_at < self._known_at:
             return
         empty = KnownLocation(self._address, self._directory.identity.cluster_id)
-        known = self._known if self._known[:2] == empty[:2] else empty
+        known = self._known
+        if (known.address, known.cluster_id) != (empty.address, empty.cluster_id):
+            known = empty
         is_newer = (
             newest_backups.modified_at >= known.newest_backups.modified_at and not known.is_replaced
         )

@@ -78,8 +78,9 @@ def upload(
             if is_new:
                 _compare(actual.digest(), written.digest())
         except (LocationError, TaskError):
-            with contextlib.suppress(LocationError):
-                location.delete(*[task.name] * is_new)
+            if is_new:
+                with contextlib.suppress(LocationError):
+                    location.delete(task.name)
             raise
     if actual.digest() != written.digest():  # an equal one is from a request that was repeated
         raise TaskError("a backup with the same name exists; check the clock", task.name)

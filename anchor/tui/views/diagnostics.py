@@ -108,7 +108,8 @@ class UsagePanel(ListPanel):
             self._open_key(bytes_of(self.selected))
 
     def hints(self) -> list[Hint]:
-        return [("↵", "open"), *[("Esc", "up")] * bool(self._parents), ("r", "count again")]
+        up = [("Esc", "up")] if self._parents else []
+        return [("↵", "open"), *up, ("r", "count again")]
 
     def render(self, document: Document, canvas: Canvas) -> Iterator[Line]:  # noqa: ARG002 - any size
         name = show_key(bytes_of(document, "prefix")) or "All keys"

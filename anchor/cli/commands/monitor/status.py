@@ -117,9 +117,9 @@ def _restore_cell(status: dict[str, Any]) -> str | None:
     """Return when the restore check last passed."""
     if not (check := _field_of(_field_of(status, "archive"), "restore_check")):
         return None
-    notes = [" (checksums only)"] * (check.get("method") == "checksums")
-    notes += [", failing"] * bool(check.get("failure"))
-    return f"{check.get('time') or 'not yet'}{''.join(notes)}"
+    method = " (checksums only)" if check.get("method") == "checksums" else ""
+    failure = ", failing" if check.get("failure") else ""
+    return f"{check.get('time') or 'not yet'}{method}{failure}"
 
 
 def warn_about_witness(subcommand: str, statuses: Sequence[dict[str, Any]]) -> WitnessStatus | None:

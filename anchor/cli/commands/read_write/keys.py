@@ -125,8 +125,10 @@ def suggest_prefix(client: Client, plan: RunSubcommand) -> None:
         return
     first = [each.key for each in page.entries]
     if first and first != [os.fsencode(name)]:
-        name += "/" * first[0].startswith(os.fsencode(f"{name}/"))  # app also matches apple
-        command = arguments_for(plan, plan.subcommand, "--prefix", *["--"] * (name[0] == "-"), name)
+        if first[0].startswith(os.fsencode(f"{name}/")):
+            name += "/"  # app also matches apple
+        operands = ["--", name] if name.startswith("-") else [name]
+        command = arguments_for(plan, plan.subcommand, "--prefix", *operands)
         shown = printable(plan.operands[0], 100)
         print_note(f"{shown} is not a key, but other keys start with it; use: {command}")
 
@@ -267,7 +269,8 @@ def _warn_if_registered(client: Client, plan: RunSubcommand, key: bytes) -> None
                 instance = instances.parse(key, entry.value)
                 root = os.fsdecode(key).removesuffix(f"{instance.service}/{instance.id}")
                 words = ["services", instance.service, instance.address, "--maintenance", "REASON"]
-                words += [f"--prefix={root}"] * (root != instances.PREFIX)
+                if root != instances.PREFIX:
+                    words.append(f"--prefix={root}")
                 print_error(
                     "warning: a running registration writes this key again within seconds; "
                     f"to keep the instance out, run: {arguments_for(plan, *words)}"
