@@ -22,6 +22,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
+from anchor.conventions import points
 from anchor.conventions.defaults import SERVICES_PREFIX
 
 PREFIX = SERVICES_PREFIX
@@ -94,7 +95,7 @@ def encode(instance: Instance, since: datetime) -> bytes:
 
 def format_time(time: datetime) -> str:
     """Return a time in the format of RFC 3339, in UTC and whole seconds."""
-    return time.astimezone(UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
+    return points.format_time(time, "seconds")
 
 
 def parse(key: bytes, value: bytes, prefix: bytes | None = None) -> Instance:

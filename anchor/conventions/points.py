@@ -103,10 +103,16 @@ def point_of(value: int | str | datetime | timedelta) -> Point:
     return _revision(value)
 
 
-def format_time(moment: datetime) -> str:
-    """Format an aware datetime in UTC (RFC 3339), with milliseconds unless it needs more digits."""
-    digits = "microseconds" if moment.microsecond % 1000 else "milliseconds"
-    return moment.astimezone(UTC).isoformat(timespec=digits).replace("+00:00", "Z")
+def format_time(moment: datetime | float, timespec: str = "") -> str:
+    """Format an aware datetime or a Unix time in UTC (RFC 3339).
+
+    ``timespec`` is as for ``isoformat``. By default, the text has milliseconds, or microseconds if
+    the time needs them.
+    """
+    if not isinstance(moment, datetime):
+        moment = datetime.fromtimestamp(moment, UTC)
+    timespec = timespec or ("microseconds" if moment.microsecond % 1000 else "milliseconds")
+    return moment.astimezone(UTC).isoformat(timespec=timespec).replace("+00:00", "Z")
 
 
 def _to_us(moment: datetime) -> int:

@@ -13,10 +13,11 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias, get_args
 
 from gevent.event import Event as Flag
+
+from anchor.conventions.points import format_time
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -39,10 +40,9 @@ class Event(NamedTuple):
 
     def to_json(self) -> dict[str, object]:
         """Return the event ready for JSON."""
-        timestamp = datetime.fromtimestamp(self.time, UTC).isoformat(timespec="milliseconds")
         return {
             "number": self.number,
-            "time": timestamp.replace("+00:00", "Z"),
+            "time": format_time(self.time, "milliseconds"),
             "kind": self.kind,
             "message": self.message,
             **self.fields,

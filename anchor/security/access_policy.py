@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from weakref import WeakSet
 
 from anchor.conventions.bounded_cache import BoundedCache
+from anchor.conventions.points import format_time
 from anchor.security.issuers import Claims, Rejection, is_jwt
 from anchor.security.permissions import ALL_PERMISSIONS, Permissions
 from anchor.security.users import Accounts, hash_token, token_id
@@ -371,7 +372,7 @@ def _missing_users(claims: Claims) -> str:
 
 
 def _format_time(seconds: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(max(seconds, 0)))
+    return format_time(max(seconds, 0), "seconds")
 
 
 def _certificate_revocation(user: CertificateUser, accounts: Accounts) -> str:

@@ -26,6 +26,7 @@ from anchor.backup.scheduled.launcher import BackupError
 from anchor.backup.segments import GapRecord
 from anchor.backup.survey import NO_HEAD, Head
 from anchor.backup.timelines import MARKER_SECONDS, number_of
+from anchor.conventions.points import format_time
 from anchor.event_loop import aligned_timers
 from anchor.event_loop.internal_errors import keep_observing
 from anchor.storage.log.rocks_log import max_log_bytes
@@ -437,7 +438,7 @@ class Archiver:
             reason = "the cluster was recovered or rolled back"
         if not self._write_marker():
             return False
-        created = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        created = format_time(datetime.now(UTC), "seconds")
         record = GapRecord(reason, self._host.raft.id, created, sample.revision)
         self._uploader.write_gap(timeline.id, sample.log_index, record)
         self._report_start(replaced, record)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.backup.locations.backups import list_full_backups, short_id
 from anchor.backup.segments import parse_segment_name, segment_prefix, segments_after
 from anchor.backup.timelines import Marker, cluster_of, list_timelines, number_of, read_marker
+from anchor.conventions.points import format_time
 from anchor.storage.errors import StorageError
 
 if TYPE_CHECKING:
@@ -72,8 +73,7 @@ class Period(NamedTuple):
 
 def format_ms(time_ms: int) -> str:
     """Format a Unix time in UTC, as the HTTP API does."""
-    moment = _EPOCH + timedelta(milliseconds=min(time_ms, _MAX_TIME_MS))
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    return format_time(_EPOCH + timedelta(milliseconds=min(time_ms, _MAX_TIME_MS)))
 
 
 def point_of(backup: FullBackup) -> RestorePoint:

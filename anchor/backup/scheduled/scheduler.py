@@ -22,6 +22,7 @@ from anchor.backup.scheduled.location_memory import LocationMemory
 from anchor.backup.scheduled.recipients import Allowance, Keys, needed_keys
 from anchor.backup.scheduled.retention import MAX_CLOCK_SKEW_SECONDS
 from anchor.backup.scheduled.task import Task
+from anchor.conventions.points import format_time
 from anchor.conventions.protocols import ARCHIVE_PROTOCOL
 from anchor.event_loop import aligned_timers
 from anchor.event_loop.internal_errors import keep_observing
@@ -312,7 +313,7 @@ class BackupScheduler:
                 cluster_id=self._cluster_id,
                 timeline=timeline,
                 node_id=self._host.raft.id,
-                created=now.strftime("%Y-%m-%dT%H:%M:%SZ"),
+                created=format_time(now, "seconds"),
                 version=self._host.version,
                 recipients=options.recipients,
                 time_ms=time_ms,

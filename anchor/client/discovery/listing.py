@@ -15,11 +15,10 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.entries import bytes_of
 from anchor.client.errors import Refused
 from anchor.client.history.reader import log_reader
 from anchor.client.http.connections import Request
-from anchor.client.http.responses import json_object, parsing
+from anchor.client.http.responses import read_grants_in
 from anchor.conventions import floor, instances
 from anchor.conventions.instance_states import (
     HEALTHY,
@@ -222,10 +221,8 @@ async def _read_permitted(
         if error.code != "forbidden":
             raise
     response = await operations.page_reads(None, None)(Request("GET", "/whoami"))
-    with parsing(response):
-        grants = [e for e in json_object(response)["permissions"]["read"] if "prefix" in e]
-        granted = {bytes_of(each["prefix"], each.get("encoding", "utf-8")) for each in grants}
-    parts = (each for each in granted if each.startswith(prefix))
+    _, granted = read_grants_in(response)
+    parts = {each for each in granted if each.startswith(prefix)}
     return {each: (await _read_keys(operations, each, revision))[0] for each in parts}
 
 

@@ -11,6 +11,7 @@ import gevent
 from gevent.event import Event
 
 from anchor.backup.file_writer import Backup, backup_header
+from anchor.conventions.points import format_time
 from anchor.node.reads.listing import EntryStream
 from anchor.node.reads.pinned_state import PinnedState
 from anchor.replica.errors import NoLeader, Overloaded, Stopping
@@ -96,7 +97,7 @@ class Downloads:
 
 
 def _now() -> str:
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return format_time(datetime.now(UTC), "seconds")
 
 
 class BackupStream:

@@ -22,11 +22,11 @@ import logging
 import math
 import time
 from collections import deque
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
+from anchor.conventions.points import format_time
 from anchor.conventions.text import counted
 from anchor.event_loop.request_trace import Stages
 from anchor.fsm import prefix_end
@@ -139,10 +139,9 @@ def _stages_ms(request: SlowRequest) -> dict[str, float]:
 
 
 def _describe(request: SlowRequest) -> Document:
-    time = datetime.fromtimestamp(request.ended_at, UTC).isoformat(timespec="milliseconds")
     stages = _stages_ms(request)
     return {
-        "time": time.replace("+00:00", "Z"),
+        "time": format_time(request.ended_at, "milliseconds"),
         "api": request.api,
         "operation": request.operation,
         "key": request.key.hex(),

@@ -17,6 +17,7 @@ from anchor.cli.terminal.journald import INFO
 from anchor.cli.terminal.output import ERROR, OK, USAGE, print_ok, table, write, write_json
 from anchor.cli.terminal.streams import OutputError
 from anchor.client import Client, Refused
+from anchor.conventions.points import format_time
 from anchor.conventions.text import printable
 from anchor.conventions.units import format_exact_duration
 from anchor.security.tokens import MAX_TTL_DAYS
@@ -66,7 +67,7 @@ def new_token(client: Client, plan: RunSubcommand) -> int:
         reason = f"{error}; revoke the lost token with 'token revoke {response['id']}'"
         return fail(f"token new {name}", reason, ERROR)
     expires = response.get("expires")
-    expiry = f"expires at {_format_time(expires)}" if expires else "never expires"
+    expiry = f"expires at {format_time(expires, 'seconds')}" if expires else "never expires"
     print_line(f"the token has the ID {response['id']} and {expiry}", INFO)
     if response.get("origin") == "open":
         print_error(
@@ -247,14 +248,10 @@ def _format_date(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).date().isoformat()
 
 
-def _format_time(seconds: float) -> str:
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
 def _format_expiry(expires: int | None) -> str:
     if expires is None:
         return "never"
-    return _format_time(expires) if expires > time.time() else "expired"
+    return format_time(expires, "seconds") if expires > time.time() else "expired"
 
 
 _subcommand = partial(
