@@ -132,7 +132,7 @@ RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "0.7.0": (_VERSION, _RESTORE_ADVICE),
     "0.8.0": (_VERSION, _RESTORE_ADVICE),
     "0.9.0": (_VERSION, _RESTORE_ADVICE),
-    "0.10.0": (_RESTORE_ADVICE,),
+    "0.10.0": (_VERSION, _RESTORE_ADVICE),
 }
 """Corrections of HTTP responses, subcommand output and client results, by version."""
 
