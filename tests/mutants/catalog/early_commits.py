@@ -63,6 +63,24 @@ EARLY_COMMITS = (
         Simulated(plans.LATE_ACKNOWLEDGEMENTS, "a stale read"),
     ),
     Mutant(
+        "read-without-term-skips-round",
+        "a leader responds to a follower's request for a round at once, with its commit index",
+        "replica/replica.py",
+        "self._request_read_index(respond)",
+        "respond(self.raft.commit_index) if term == 0 else self._request_read_index(respond)",
+        Simulated(plans.LATE_ACKNOWLEDGEMENTS, "a stale read"),
+    ),
+    Mutant(
+        "read-round-compares-ms-with-seconds",
+        "a distant follower asks for a round during any sync, so its reads take two round trips",
+        "node/requests/forwarding.py",
+        "1000 * self._transport.min_rtt_seconds",
+        "self._transport.min_rtt_seconds",
+        Tested(
+            f"{SCENARIOS}::test_a_read_asks_for_no_round_while_a_sync_is_shorter_than_a_round_trip"
+        ),
+    ),
+    Mutant(
         "lease-ignores-offers",
         "a leader serves lease reads while a follower may be ahead",
         "raft/leader.py",

@@ -11,7 +11,7 @@ from anchor.raft import FreeSpace
 from tests.linearizability import Operation, Outcome
 from tests.simulation.faults.lost_disk import replace_disk
 from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
-from tests.simulation.world.node import LATENCY_KNOWN_MS, Node
+from tests.simulation.world.node import LATENCY_KNOWN_MS, TICK_MS, Node
 from tests.support.scale import scaled
 
 pytestmark = pytest.mark.parametrize("seed", range(scaled(3)))
@@ -141,6 +141,20 @@ def test_a_read_on_a_distant_follower_takes_one_round_trip(seed: int, writer_id:
         for node_id in ("n2", "n3"):
             scenario.node(node_id).sync_ms.override(ROUND_TRIP_MS / 2)
         assert read_ms_during_writes(scenario, writer_id) < 1.75 * ROUND_TRIP_MS
+
+
+def test_a_read_asks_for_no_round_while_a_sync_is_shorter_than_a_round_trip(seed: int) -> None:
+    """The sync lasts over a tick, because a follower counts a shorter one as no time at all."""
+    one_way_ms = 4 * TICK_MS
+    with scripted(seed, distance_ms=one_way_ms) as scenario:
+        start(scenario)
+        scenario.run_for(LATENCY_KNOWN_MS)
+        follower = scenario.node("n3")
+        follower.sync_ms.override(4 * TICK_MS)
+        scenario.add_client().put("n1", "new")
+        scenario.until(lambda: follower.replica.expected_sync_ms > 0)
+        response = read(scenario, "n3")
+        assert response.ended - response.began < 1.5 * (2 * one_way_ms)
 
 
 @pytest.mark.parametrize("fault", ["hung", "full"])
