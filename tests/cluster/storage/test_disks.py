@@ -348,6 +348,28 @@ def test_failed_fsync_stops_the_node_with_one_log_line(tmp_path: Path, fsync_fau
         cluster.wait_until_caught_up()
 
 
+def test_follower_does_not_acknowledge_an_entry_whose_fsync_failed(
+    tmp_path: Path, fsync_faults: Path
+) -> None:
+    """Of two voters, the leader would then commit a write that only its own disk has."""
+    cluster = Cluster(tmp_path, 2)
+    with ExitStack() as stack:
+        stack.callback(cluster.kill_all)
+        for node in cluster.nodes:
+            node.start(
+                LD_PRELOAD=str(fsync_faults), FSYNC_FAULT=str(tmp_path / f"{node.node_id}.fault")
+            )
+        cluster.wait_until_healthy()
+        leader = cluster.leader()
+        (follower,) = (node for node in cluster.nodes if node is not leader)
+        assert put(leader)
+        cluster.wait_until_caught_up()
+        (tmp_path / f"{follower.node_id}.fault").write_text("fail")
+        assert not put(leader), "the write was acknowledged"
+        eventually("the follower exits", lambda: follower.has_exited)
+        assert "an fsync failed" in follower.log_path.read_text()
+
+
 @pytest.fixture(scope="module")
 def poor_disk(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return compile_shim("poor_disk", tmp_path_factory.mktemp("shim"))

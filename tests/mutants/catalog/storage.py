@@ -17,6 +17,19 @@ STORAGE = (
         Tested("tests/storage/log/test_sync.py::test_sync_calls_fsync_and_reports_its_failure"),
     ),
     Mutant(
+        "failed-sync-is-acknowledged",
+        "a follower acknowledges an entry before it checks the result of the fsync",
+        "node/node.py",
+        "seconds = self._log_syncer.result()\n        number = self.replica.end_sync()",
+        "number = self.replica.end_sync()\n        self.loop.step()\n"
+        "        seconds = self._log_syncer.result()",
+        Tested(
+            "tests/cluster/storage/test_disks.py"
+            "::test_follower_does_not_acknowledge_an_entry_whose_fsync_failed",
+            "the write was acknowledged",
+        ),
+    ),
+    Mutant(
         "sync-of-one-log-of-two",
         "data in an earlier write-ahead log is reported as durable after syncing only the newest",
         "storage/rocksdb_files/current_log.py",
