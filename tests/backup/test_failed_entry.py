@@ -1,5 +1,6 @@
 """A recovery discards an entry only if it cannot be applied, and only if the operator names it."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -18,6 +19,7 @@ from anchor.storage.log_replay import FailedEntry, replay_log
 from tests.backup.samples import ADDRESSES, follower
 from tests.fsm.entries import entry_of
 from tests.storage.builders import opened
+from tests.support.syncs import SyncRecorder
 
 ALONE = {"node1": ADDRESSES["node1"]}
 
@@ -72,6 +74,17 @@ def test_discarding_keeps_the_earlier_entries_and_the_original(path, monkeypatch
     assert examine(survivor.original_path) == replace(survivor, path=survivor.original_path)
     monkeypatch.undo()  # as a version with the fix
     assert recover(examine(survivor.original_path), ALONE, "fixed").last_index == 24
+
+
+@pytest.mark.costly
+def test_the_original_is_durable(path, monkeypatch):
+    """It has the only copy of the discarded entries."""
+    fail_at_entry_15(monkeypatch, KeyError("bug"))
+    survivor, syncs = examine(path), SyncRecorder(monkeypatch)
+    recover(survivor, ALONE, "new", 15)
+    unsynced = syncs.unsynced(survivor.original_path)
+    # The tables are hard links to files that RocksDB has synced.
+    assert [line for line in unsynced if not re.fullmatch(r"the content .*\.sst", line)] == []
 
 
 @pytest.mark.costly

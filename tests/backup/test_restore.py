@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -15,12 +16,14 @@ from anchor.fsm import SetAccess, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
 from anchor.storage import DataDirectory, StorageError
+from anchor.storage.directory import generation_path
 from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.hard_links import TableLinker
 from tests.backup.samples import INITIAL, backup_of, drained, reader
 from tests.fsm.entries import entry_of
 from tests.storage.builders import copy_at_rest, opened
 from tests.storage.snapshots.support import grow
+from tests.support.syncs import SyncRecorder
 
 
 @pytest.fixture
@@ -63,6 +66,21 @@ def test_aborted_backup_does_not_keep_the_database_open(
         backup.close()
     with opened(tmp_path / "d") as directory:
         assert StateMachine(directory.state).applied_index == 30
+
+
+def test_the_restored_state_is_durable_before_the_log_refers_to_it(
+    tmp_path: Path, content: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    syncs, was_durable = SyncRecorder(monkeypatch), []
+    start_log = restoring._start_log
+
+    def check_and_start_log(*arguments: Any) -> None:
+        was_durable.append(syncs.has_durable_name(generation_path(tmp_path / "new", 2)))
+        start_log(*arguments)
+
+    monkeypatch.setattr(restoring, "_start_log", check_and_start_log)
+    restore(reader(content), tmp_path / "new", INITIAL)
+    assert was_durable == [True]
 
 
 def test_permissions_are_restored_with_the_keys(tmp_path: Path) -> None:

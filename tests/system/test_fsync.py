@@ -11,6 +11,7 @@ import pytest
 
 from anchor.system import fsync
 from tests.platforms.linux import needs_linux
+from tests.support.syncs import SyncRecorder
 
 pytestmark = needs_linux
 
@@ -61,6 +62,15 @@ def test_atomic_write_syncs_before_renaming_and_cleans_up_on_failure(
         file.write("half")  # type: ignore[call-overload]
     assert [found.name for found in tmp_path.iterdir()] == ["f"]
     assert (tmp_path / "f").read_bytes() == b"all"
+
+
+def test_atomic_write_syncs_buffered_bytes_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    syncs = SyncRecorder(monkeypatch)
+    with fsync.atomic_write(tmp_path / "f") as file:
+        file.write(b"all")
+    assert syncs.unsynced(tmp_path / "f") == []
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,7 @@ import pytest
 from anchor.backup.locations import LocationError, Problem, open_location
 from anchor.backup.scheduled.listing import list_backups
 from anchor.system import mounts
+from tests.support.syncs import SyncRecorder
 
 
 def failing(number):
@@ -75,3 +76,11 @@ def test_emptied_directories_and_their_abandoned_files_are_removed(tmp_path):
     location.delete("a/old/x", "b/busy/x")
     assert [path.name for path in tmp_path.iterdir()] == ["b"]
     assert not list(location.list())
+
+
+def test_objects_and_their_new_directories_are_durable(tmp_path, monkeypatch):
+    syncs, location = SyncRecorder(monkeypatch), open_location(tmp_path)
+    assert location.create("a/b/c", [b"x", b"y"])
+    assert syncs.unsynced(tmp_path / "a") == []
+    location.replace("a/b/c", b"z")
+    assert syncs.unsynced(tmp_path / "a") == []

@@ -18,6 +18,7 @@ from anchor.backup.scheduled.task import ProgressReporter, Task
 from anchor.backup.scheduled.worker import run_task
 from tests.storage.builders import opened
 from tests.storage.snapshots.support import grow
+from tests.support.syncs import SyncRecorder
 
 NAME, MARKER = "new.backup", ".new.backup.then"
 
@@ -75,6 +76,19 @@ def test_backup_is_valid_and_expired_files_are_deleted(task: Task) -> None:
     assert (reader.header.cluster_id, reader.header.created) == ("c", task.created)
     assert names(task) == {NAME, "other"}
     assert not list(Path(task.state).glob("LOG*"))
+
+
+def test_backup_is_durable_before_older_ones_are_deleted(
+    task: Task, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    syncs, seen = SyncRecorder(monkeypatch), []
+
+    def report(**output: object) -> None:
+        if "made" in output:
+            seen.append((syncs.unsynced(task.path), "old" in names(task)))
+
+    run_task(task, report)
+    assert seen == [([], True)]
 
 
 def test_corruption_on_write_fails_the_backup_and_keeps_older_ones(

@@ -6,13 +6,16 @@ import logging
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import gevent
 import pytest
 
 from anchor.fsm import StateMachine
+from anchor.node.node import Node
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.node.snapshots.snapshots import MAX_REPLAY_SECONDS, Thresholds
+from anchor.raft import HardState
 from anchor.replica.errors import Stopping
 from anchor.storage import DiskFullError, rocks
 from anchor.storage.log import rocks_log
@@ -164,6 +167,23 @@ def test_with_low_disk_space_the_log_is_truncated_without_keeping_a_snapshot(
         assert StateMachine(after_a_crash.state).applied_index == 120
     with member.snapshots.take() as held:  # one is still created on demand
         assert held.snapshot.metadata == newest
+
+
+def test_entries_applied_during_a_flush_are_not_recorded_as_durable(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The log would drop them, and a crash would lose them from the state."""
+    member.grow(30)
+    flush = member.directory.state.flush
+
+    def flush_while_entries_are_applied() -> None:
+        flush()
+        member.grow(60)
+
+    monkeypatch.setattr(member.directory.state, "flush", flush_while_entries_are_applied)
+    member.snapshots.shorten_log()
+    assert member.snapshots.status()["snapshot_index"] == 30
+    assert member.first_index <= 31
 
 
 def test_removed_member_takes_no_snapshot(member: Member) -> None:
@@ -338,6 +358,21 @@ def test_replaced_state_is_deleted_only_after_the_switch_is_durable(
         member.snapshots.scrub()
     assert member.snapshots.status()["snapshot_index"] == 30
     assert member.first_index == 31
+
+
+def test_a_snapshot_is_installed_in_one_write_with_its_term(tmp_path: Path) -> None:
+    """A directory whose log is ahead of its term would not open after a crash."""
+    with opened(tmp_path / "other") as other:
+        grow(other, 30)
+        snapshot = other.create_snapshot()
+    with opened(tmp_path / "d") as directory:
+        directory.set_cluster_id("c")
+        node, ready = MagicMock(), MagicMock(hard_state=HardState(1))
+        node._deps.directory = directory
+        node._deps.receptions.take.return_value = directory.prepare(copied(snapshot, directory))
+        Node.install(node, ready)
+    with opened(tmp_path / "d") as directory:
+        assert (directory.log.last_index(), directory.log.hard_state()) == (30, HardState(1))
 
 
 def test_second_switch_keeps_the_state_that_a_crash_would_restore(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 from pathlib import Path
 
 import pytest
@@ -11,11 +12,13 @@ from anchor.raft import Entry, EntryKind, HardState
 from anchor.storage import DataDirectory, rocks
 from anchor.storage.errors import StorageError, SyncError
 from anchor.storage.log.kernel_sync import KernelSync
+from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.rocksdb_files.current_log import PADDING_BYTES
 from tests.cluster.harness.loop_disk import Disk, unavailable_reason
 from tests.platforms.linux import needs_linux
 from tests.storage.builders import NODE_ID, entry, opened
 from tests.storage.torn_tails import sync_in_background
+from tests.support.plugins.tiers import UNSUPPORTED
 
 
 def large_entry(index: int) -> Entry:
@@ -78,6 +81,25 @@ def test_background_sync_survives_a_power_cut_and_fails_after_it(tmp_path: Path)
             assert reopened.log.entries(1, 2, 1000) == [entry(1), entry(2)]
     finally:
         disk.remove()
+
+
+def test_a_background_sync_excludes_writes_made_during_it(tmp_path: Path) -> None:
+    """If the next write goes to a new log, a sync of that log alone would miss them."""
+    with opened(tmp_path / "d") as directory:
+        log, database = directory.log, directory._database
+        log.append([entry(1)], HardState(1))
+        log.sync()
+        log.append([entry(2)])
+        before = database.counts
+        if log.synced_event is None or not log.begin_sync():
+            pytest.skip(UNSUPPORTED + "the kernel cannot sync in the background here")
+        log.append([entry(3)])
+        database.families()[0].flush()  # starts a new log
+        log.append([entry(4)])
+        assert select.select([log.synced_event], [], [], 10)[0]
+        log.end_sync()
+        assert SyncMark.read(tmp_path / "d" / "synced") == before
+        assert not sync_in_background(log)
 
 
 def test_unsupported_aio_falls_back_to_a_blocking_sync(

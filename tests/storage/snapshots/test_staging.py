@@ -22,9 +22,11 @@ from anchor.storage import (
     SnapshotStaging,
     StorageError,
 )
+from anchor.storage.directory import generation_path
 from anchor.storage.snapshot_manifest import describe_file
-from tests.storage.builders import configuration, opened
+from tests.storage.builders import configuration, opened, table_linker
 from tests.storage.snapshots.support import chunks, fill, grow, join
+from tests.support.syncs import SyncRecorder
 
 
 @pytest.fixture
@@ -155,3 +157,18 @@ def test_staged_files_are_deleted_at_the_next_start(source: Snapshot, tmp_path: 
         staging.write(next(chunks(source, staging)))
     with opened(path) as directory:
         assert list((path / "snapshots").iterdir()) == []
+
+
+@pytest.mark.parametrize("has_links", [True, False])
+def test_a_received_snapshot_and_the_state_built_from_it_are_durable(
+    source: Snapshot, target: DataDirectory, monkeypatch: pytest.MonkeyPatch, *, has_links: bool
+) -> None:
+    """The log is dropped next, and the old state is deleted."""
+    syncs = SyncRecorder(monkeypatch)
+    staging = SnapshotStaging(target.snapshots, source.manifest)
+    fill(source, staging)
+    snapshot = staging.finish()
+    assert syncs.unsynced(snapshot.path) == []
+    state = generation_path(target.path, 2)
+    snapshot.materialize(state, table_linker(copying=not has_links))
+    assert syncs.unsynced(state) == []
