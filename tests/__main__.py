@@ -114,7 +114,8 @@ def run_tier(tier: str, extra_workers: int, *arguments: str) -> int:
     # Other steps run the exclusive tests, and the traced ones with the default seed.
     markers = "not exclusive" if "TEST_SEED" in os.environ else "not exclusive and not traced"
     selection = [f"--tier={tier}", "-m", markers]
-    if all(each.startswith("--") for each in arguments):  # a path may ask for one of these
+    has_paths = not all(each.startswith("--") for each in arguments)
+    if tier == "system" and not has_paths:  # a path may ask for one of these
         selection += [f"--deselect={test}" for test in quick.TESTS]
     return run_in_parallel(environment(), _CORES + extra_workers, *selection, *arguments)
 

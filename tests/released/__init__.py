@@ -16,7 +16,8 @@ Maintenance:
 
 - If a test fails, existing programs would fail too, so fix the product. If the release was wrong
   and the change is deliberate, record it with the reason in ``corrections.py``.
-- After each release, add its commit to ``versions.py``.
+- After each release, add its version and commit to ``versions.py``. ``conftest.py`` explains
+  which releases CI runs.
 - ``contents.py``, ``interface.py`` and ``program.py`` run with the packages of every version. When
   an internal name changes, make them accept both names.
 

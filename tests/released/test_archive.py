@@ -22,6 +22,7 @@ from tests.support.waiting import eventually
 from tests.witness.pair import Pair
 
 
+@pytest.mark.stored_data
 @pytest.mark.parametrize("released", SINCE_PROTOCOL_5, ids=str)
 def test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive(
     tmp_path, released, sources

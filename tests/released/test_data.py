@@ -6,6 +6,8 @@ import json
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.released.dataset import Dataset, Write, read_dataset, store_sample_data
 from tests.released.running import run_script, run_snapshot
@@ -13,6 +15,7 @@ from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 
 
+@pytest.mark.stored_data
 def test_data_directories_and_a_backup_of_a_release_open_with_identical_contents(
     tmp_path: Path, sources: Path
 ) -> None:

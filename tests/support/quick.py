@@ -5,7 +5,8 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-# CI runs these without root, and leaves them out of the system tier.
+# CI runs these without root, and leaves them out of the system tier. Their cases with the marker
+# `extended` run only in that tier.
 TESTS = (
     "tests/api/openapi/test_document.py::test_every_field_of_the_status_is_described",
     "tests/benchmarks/test_special_cases.py",
@@ -29,13 +30,14 @@ _ROOT = Path(__file__).resolve().parents[2]
 def run_checks(python: Path, *pytest_arguments: str) -> int:
     """Run all checks, two at a time, and return 1 if any of them failed."""
     pytest = [python, "-m", "pytest"]
+    selection = ["-q", "-m", "not extended", *TESTS]
     commands = {
         "format": [python, "-m", "ruff", "format", "--check"],
         "lint": [python, "-m", "ruff", "check"],
         "layers": [python.with_name("lint-imports")],
         "generated code": [python, "proto/generate.py", "--check"],
         "types": [python, "-m", "mypy"],
-        "documents, architecture and released names": [*pytest, "-q", *TESTS, *pytest_arguments],
+        "documents, architecture and released names": [*pytest, *selection, *pytest_arguments],
         "imports of the tests of all tiers": [*pytest, "--tier=all", "--collect-only", "-qq"],
     }
     with ThreadPoolExecutor(2) as pool:

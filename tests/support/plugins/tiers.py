@@ -6,7 +6,7 @@
 
 A test is in the tier that ``PATHS`` gives it, unless its marker ``system`` or ``extended`` names a
 later one. A run of one tier does not import a file whose path or ``pytestmark`` puts it in a later
-tier.
+tier. ``tests/released/conftest.py`` gives the marker ``extended`` to the cases of most releases.
 
 Without ``--tier``, pytest runs the default tier, unless it is given ``-m`` or a path below
 ``tests``. Those select from all tiers.
@@ -79,6 +79,7 @@ UNSUPPORTED = "unsupported on this machine: "
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 _MAY_START_PROCESSES = "tests/test_three_nodes.py"
+_MARKED_BY_CONFTEST = "tests/released"  # any of its files may have extended cases
 _PROCESS_EVENTS = {"os.fork", "os.forkpty", "os.posix_spawn", "os.system", "subprocess.Popen"}
 _MODULE_MARKERS = re.compile(r"^pytestmark = (\[[^\]]*|.*)", re.MULTILINE)
 
@@ -140,6 +141,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         rank = min([*ranks, *(TIERS.index(PATHS[name]) for name in below)])
         return rank > TIERS.index(tier) or None
     if not collection_path.match("test_*.py"):
+        return None
+    if tier == EXTENDED and collection_path.is_relative_to(config.rootpath / _MARKED_BY_CONFTEST):
         return None
     source = collection_path.read_text(encoding="utf-8")
     markers = "".join(_MODULE_MARKERS.findall(source))
