@@ -6,6 +6,7 @@ import json
 import re
 from collections import Counter
 
+import jsonschema_rs
 import schemathesis
 from schemathesis.engine import events, from_schema
 
@@ -32,16 +33,26 @@ def _one_line(_context, value):
     return value if isinstance(value, bytes) else json.dumps(value).encode() + b"\n"
 
 
-def _has_null_field(value):
+def _without_null_fields(value):
     if isinstance(value, dict):
-        return None in value.values() or any(map(_has_null_field, value.values()))
-    return isinstance(value, list) and any(map(_has_null_field, value))
+        return {name: _without_null_fields(v) for name, v in value.items() if v is not None}
+    return [*map(_without_null_fields, value)] if isinstance(value, list) else value
+
+
+def _has_only_null_fields_wrong(case):
+    """Whether the body has null fields, and fits its schema without them."""
+    rest = _without_null_fields(case.body)
+    if rest == case.body:
+        return False
+    schema = case.operation.definition.raw["requestBody"]["content"][case.media_type]["schema"]
+    root = {**schema, "components": case.operation.schema.raw_schema["components"]}
+    return jsonschema_rs.Draft202012Validator(root, validate_formats=True).is_valid(rest)
 
 
 def _is_tolerated(case):
     """Whether the node may accept a body that the schemas omit for the sake of generators."""
     is_member_list = case.operation.label == "POST /members" and isinstance(case.body, list)
-    return is_member_list or _has_null_field(case.body)
+    return is_member_list or _has_only_null_fields_wrong(case)
 
 
 class Findings:
