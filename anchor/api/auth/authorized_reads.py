@@ -10,6 +10,7 @@ permissions apply to all revisions.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.api.auth.authorized_watches import delegate
@@ -44,6 +45,7 @@ else:
     Reads = object  # Nothing is inherited, so a method without a wrapper cannot be called.
 
 _T = TypeVar("_T")
+_Stream = TypeVar("_Stream", "BackupStream", "EntryStream")
 
 BY_TRANSACTION = ", which this transaction requires"
 
@@ -56,25 +58,15 @@ class AuthorizedReads(Reads):
     def __init__(self, reads: Reads, authorizer: Authorizer, ownership: SessionOwnership) -> None:
         self._reads = reads
         self._authorizer = authorizer
-        self._records = authorizer.records
         self._ownership = ownership
-
-    def _read_authorized(self, key_range: KeyRange, read: Callable[[], _T]) -> _T:
-        """Call ``read``, authorizing the key range before and, if necessary, afterwards."""
-        self._authorizer.check_reads(key_range)
-        version = self._records.access_version
-        result = read()
-        if version != self._records.access_version:
-            self._authorizer.check_reads(key_range)
-        return result
 
     def read_as_of(
         self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
     ) -> KeyValue | None:
-        return self._read_authorized(
-            single_key_range(key),
-            lambda: self._reads.read_as_of(key, revision, consistency, timeout_seconds),
-        )
+        self._authorizer.check_reads(single_key_range(key))
+        found = self._reads.read_as_of(key, revision, consistency, timeout_seconds)
+        self._authorizer.check_reads(single_key_range(key))
+        return found
 
     def may_read(self, key: bytes) -> bool:
         return self._authorizer.may_read(key)
@@ -186,15 +178,16 @@ class AuthorizedReads(Reads):
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
     ) -> EntryStream:
-        return self._read_authorized(
-            prefix_range(prefix),
+        return _open_authorized(
+            partial(self._authorizer.check_reads, prefix_range(prefix)),
             lambda: self._reads.entries(prefix, consistency, timeout_seconds, revision),
         )
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> BackupStream:
         """Start a backup. It contains all keys and token hashes, so it needs an administrator."""
-        self._authorizer.check_admin()
-        return self._reads.backup(consistency, timeout_seconds)
+        return _open_authorized(
+            self._authorizer.check_admin, lambda: self._reads.backup(consistency, timeout_seconds)
+        )
 
     def pin_state(self) -> PinnedState:
         self._authorizer.check_admin()
@@ -221,6 +214,18 @@ class AuthorizedReads(Reads):
         for key in self._reads.keys_of_session(session, context):
             self._authorizer.check_reads(single_key_range(key))
             yield key
+
+
+def _open_authorized(check: Callable[[], None], open_stream: Callable[[], _Stream]) -> _Stream:
+    """Open a download, and authorize it before and after its wait for the latest state."""
+    check()
+    stream = open_stream()
+    try:
+        check()
+    except BaseException:
+        stream.close()  # It pins data on disk, and only a few downloads can be open.
+        raise
+    return stream
 
 
 def read_history(

@@ -17,6 +17,7 @@ from anchor.api.store import ApiStore
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.services.watch_events import scope_to_authorize
 from anchor.fsm import (
     ListQuery,
     Put,
@@ -33,8 +34,10 @@ from anchor.node.requests.request import Read, Request, Txn, WriteKey, execute
 from anchor.node.store import Admin, NodeState, Store
 from anchor.replica.errors import Forbidden, PermissionsChanged
 from anchor.security.access_policy import NO_CALLER, current_caller
-from anchor.security.permissions import NO_PERMISSIONS
-from tests.api.auth.secured_app import IN_BOTH_MODES, USERS, SecuredApp
+from anchor.security.identities import CertificateUser
+from anchor.security.permissions import NO_PERMISSIONS, Permissions, single_key_range
+from anchor.security.users import AUTH_ENABLED
+from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, USERS, SecuredApp
 from tests.api.stores import NodeStore
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
@@ -62,6 +65,7 @@ KEY_OPERATIONS: dict[str, Callable[[ApiStore], object]] = {
     "history_changes": lambda store: store.reads.history_changes(HISTORY, NEWEST, 1.0),
     "history_differences": lambda store: store.reads.history_differences(HISTORY, NEWEST, 1.0),
     "defragment": lambda store: store.admin.defragment(),
+    "pin_state": lambda store: store.reads.pin_state().close(),
     "erase": lambda store: store.admin.erase(log_index=1),
     "write": lambda store: store.write(encode_put(KEY, b"x"), KEY, 1.0),
     "write_all": lambda store: store.write_all([encode_put(KEY, b"x")], 1.0),
@@ -92,7 +96,6 @@ AUTHORIZED_ELSEWHERE = {
     "membership",
     "members_out_of_space",
     "activated_alarms",
-    "pin_state",
     "status",
 }
 UNRESTRICTED = {"resolve_point", "sessions", "stop"}
@@ -185,7 +188,63 @@ def test_previous_values_need_read_permission(app: SecuredApp) -> None:
     assert before
 
 
+def test_a_deletion_returns_previous_values_only_if_the_whole_range_is_readable(app) -> None:
+    app.grant("sender", Permissions((single_key_range(PREFIX),), (KEY_RANGE,)))
+    app.authorizer.authorize(b"sender", None)
+    etcd = etcd_service(app.authorized_store, Limits(request_timeout=60.0))
+    with pytest.raises(EtcdError, match="permission denied"):
+        etcd.delete_range(pb.DeleteRangeRequest(key=PREFIX, range_end=b"app0", prev_kv=True))
+    assert KEY in app.store.values
+
+
+def test_a_certificate_does_not_get_the_permissions_of_the_previous_one(app: SecuredApp) -> None:
+    """Neither request has a token by which the callers would differ."""
+    app.authorizer.authorize(None, CertificateUser("reader", 1))
+    assert app.authorized_store.read(KEY, NEWEST, 1.0) is not None
+    app.authorizer.authorize(None, CertificateUser("outsider", 1))
+    with pytest.raises(Forbidden):
+        app.authorized_store.read(KEY, NEWEST, 1.0)
+
+
 # ----------------------------------------------------------------- revoked permissions
+
+
+@pytest.mark.parametrize("name", ["read", "write", "write_all", "transact"])
+def test_a_revocation_applies_to_a_caller_that_is_already_authenticated(app, name: str) -> None:
+    """For example, the body of its request was still arriving."""
+    app.authorizer.authorize(b"writer", None)
+    app.grant("writer", NO_PERMISSIONS)
+    with pytest.raises(Forbidden):
+        KEY_OPERATIONS[name](app.authorized_store)
+    assert app.store.values[KEY].value == b"v"
+
+
+@pytest.mark.parametrize("name", ["read_as_of", "entries", "backup", "keys", "locks"])
+def test_a_revocation_applies_to_a_read_that_waits_for_it(app: SecuredApp, name: str) -> None:
+    """A lagging node applies the revocation only while the read waits for the latest state."""
+
+    def revoke(_key: bytes) -> None:
+        app.store.before = lambda _key: None
+        app.grant("admin", NO_PERMISSIONS)
+
+    app.authorizer.authorize(b"admin", None)
+    app.store.before = revoke
+    with pytest.raises(Forbidden):
+        KEY_OPERATIONS[name](app.authorized_store)
+    assert not app.store.node.store.reads._backups._open, "a denied download keeps its slot"
+
+
+@pytest.mark.parametrize("app", [AFTER_AUTH_ENABLE], indirect=True)
+def test_a_watch_that_began_while_authentication_was_disabled_is_checked_later(app) -> None:
+    """The same stream has an older watch, and its user's permissions never change."""
+    allowed, forbidden, watches = Mock(), Mock(), app.authorized_store.watches
+    app.authorizer.authorize(b"reader", None)
+    assert watches.subscribe(allowed, *scope_to_authorize(KEY, b""), watches.revision)
+    app.set_access(AUTH_ENABLED, b"")
+    assert watches.subscribe(forbidden, *scope_to_authorize(b"other/k", b""), watches.revision)
+    app.set_access(AUTH_ENABLED, b"{}")
+    allowed.cancel.assert_not_called()
+    forbidden.cancel.assert_called_once()
 
 
 @pytest.fixture
