@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import cast
+from unittest.mock import Mock
+
+import pytest
 
 from anchor.fsm import (
     CloseSession,
@@ -17,10 +20,11 @@ from anchor.fsm import (
     encode_put,
 )
 from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, Forwarding
+from anchor.replica.errors import PermissionsChanged
 from anchor.replica.replica import Replica
 from anchor.replica.writes import PendingBatch
 from anchor.transport import ForwardRequest, ForwardResponse, Transport, TransportError
-from tests.replica.replicas import World
+from tests.replica.replicas import World, change_permissions, world_with_permissions
 
 
 class Leader:
@@ -124,6 +128,62 @@ def test_held_writes_are_rejected_if_the_leader_steps_down_meanwhile() -> None:
     propose()
     assert [(each.request_id, each.error_code) for each in responses] == [(7, "not_leader")]
     assert leader.raft.last_log_index == last_index
+
+
+def test_the_leader_rejects_a_write_that_was_authorized_before_a_change_of_permissions() -> None:
+    world, responses = world_with_permissions(), []
+    leader = world.replicas["n1"]
+    outdated = leader.machine.access_version
+    change_permissions(leader, outdated)
+    world.run()
+    forwarding, batches = Forwarding(leader, None), (encode_batch(2, 1, [encode_put(b"k", b"v")]),)
+    forwarding.on_request(ForwardRequest("n2", 7, batches, outdated), responses.append)
+    world.run()
+    assert [each.error_code for each in responses] == [PermissionsChanged.code]
+    assert leader.machine.get(b"k") is None
+    forwarding.on_request(ForwardRequest("n2", 8, batches, leader.machine.access_version), _never)
+    world.run()
+    assert leader.machine.get(b"k") is not None
+
+
+@pytest.mark.parametrize("lease", [False, True])
+def test_only_a_forwarded_lease_read_relies_on_the_leaders_lease(*, lease: bool) -> None:
+    """A linearizable read must not depend on clocks."""
+    world, responses = World(), []
+    forwarding = Forwarding(world.elect("n1"), None)
+    request = ForwardRequest("n2", 1, read_index=True, lease=True)
+    forwarding.on_request(request, lambda _: None)  # The leader takes a lease on demand.
+    world.tick(10)
+    world.cut = {"n1"}
+    forwarding.on_request(ForwardRequest("n2", 2, read_index=True, lease=lease), responses.append)
+    world.run()
+    assert [each.error_code for each in responses] == ([""] if lease else [])
+
+
+def follower_with_a_read() -> tuple[Forwarding, Mock]:
+    """Return a follower that has sent its read 7 to "leader" as request 1, and its replica."""
+    replica, transport = Mock(expected_sync_ms=0), Mock()
+    transport.min_rtt_seconds.return_value = 0.001
+    transport.forward.return_value.leader_id = "leader"
+    forwarding = Forwarding(replica, transport)
+    forwarding.forward_read("leader", 7, lease=False)
+    return forwarding, replica
+
+
+def test_a_rejected_read_is_not_confirmed() -> None:
+    """The rejection's read index is 0, which even the most outdated node has applied."""
+    forwarding, replica = follower_with_a_read()
+    forwarding.on_response("leader", ForwardResponse(1, "not_leader"))
+    replica.read_aborted.assert_called_once_with(7)
+    replica.read_confirmed.assert_not_called()
+
+
+def test_a_broken_stream_to_the_leader_makes_the_replica_send_its_requests_again() -> None:
+    forwarding, replica = follower_with_a_read()
+    forwarding.on_stream_broken("former leader")
+    replica.connection_lost.assert_not_called()
+    forwarding.on_stream_broken("leader")
+    replica.connection_lost.assert_called_once_with()
 
 
 def _never(response: ForwardResponse) -> None:
