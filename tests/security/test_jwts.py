@@ -313,6 +313,10 @@ def test_an_identity_outlasts_a_renewal_and_a_grant_but_is_not_shared_with_anoth
     first = identity()
     grant(access, "corp:bob")
     assert first == identity(jti="2") != identity(sub="successor")
+    removed_ms = int(time.time() - 3600) * 1000
+    for name, record in removal_records({USER + b"corp:bob": b""}, removed_ms).items():
+        access.records.put(name, record)
+    assert identity() != first, "a new token owns the leases of the removed user"
 
 
 def test_only_public_signing_keys_are_kept():

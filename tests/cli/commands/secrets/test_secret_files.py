@@ -136,7 +136,7 @@ def test_prune_deletes_secrets_only_if_the_input_has_some(
     anchor, client, app, key, ann, tmp_path, has_secret
 ):
     client.put(f"{app}old", "plain")
-    (file := tmp_path / "in.env").write_text(f"new={word(ann) if has_secret else 1}\n")
+    (file := tmp_path / "in.env").write_text(f"pool=20\nnew={word(ann) if has_secret else 1}\n")
     prune = partial(anchor, "import", file, "--prefix", app, "--prune", "--yes")
     done = prune()
     assert (done.code, client.get(f"{app}old")) == (0, None)

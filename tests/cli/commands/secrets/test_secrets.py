@@ -11,7 +11,7 @@ import pytest
 
 from anchor.cli import quick
 from anchor.cli.commands.secrets import reencrypt
-from anchor.client import DecryptionError
+from anchor.client import DecryptionError, Refused
 from anchor.client.core.operations import Operations
 from anchor.client.editing import save_edit
 from anchor.client.encryption import decrypt, encrypt
@@ -195,6 +195,54 @@ def test_the_guard_reads_only_the_keys_that_are_written(
     assert f"{key} is encrypted" in anchor("import", file).err
     assert all(re.search(r"limit=1\b", each) for each in targets if "prefix=" in each)
     assert 0 < targets.count("/txn") <= 8  # The first 4,096 keys are in an empty prefix.
+
+
+@pytest.mark.parametrize("position", [127, 128, 129])
+def test_the_guard_finds_a_secret_at_the_edge_of_a_batch(anchor, app, key, tmp_path, position):
+    names = [*(f"{app}a{number}" for number in range(position)), key]
+    file = tmp_path / "in.jsonl"
+    file.write_text("".join(json.dumps({"key": each, "value": ""}) + "\n" for each in names))
+    done = anchor("import", file)
+    assert (done.code, f"{key} is encrypted" in done.err) == (4, True)
+
+
+@pytest.fixture
+def plain_file(key, tmp_path):
+    """An input that would replace the secret with plain text."""
+    (file := tmp_path / "in.jsonl").write_text(json.dumps({"key": key, "value": "plain"}) + "\n")
+    return file
+
+
+def refuse_reads(monkeypatch, status, is_refused):
+    """Let the requests that ``is_refused`` selects fail with this status."""
+    call = Operations._call
+
+    def refuse(self, request, *rest, **options):
+        if is_refused(request):
+            raise Refused("injected", "injected", status)
+        return call(self, request, *rest, **options)
+
+    monkeypatch.setattr(Operations, "_call", refuse)
+
+
+@pytest.mark.parametrize("status", [403, 413])
+def test_the_guard_reads_each_key_if_its_batch_is_rejected(
+    anchor, client, key, ann, plain_file, monkeypatch, status
+):
+    refuse_reads(monkeypatch, status, lambda request: request.path == "/txn")
+    done = anchor("import", plain_file)
+    assert (done.code, f"{key} is encrypted" in done.err) == (4, True)
+    assert opened(client, key, ann) == SECRET
+
+
+def test_the_guard_does_not_take_an_outage_for_the_absence_of_secrets(
+    anchor, client, key, ann, plain_file, monkeypatch
+):
+    with monkeypatch.context() as outage:
+        refuse_reads(outage, 500, lambda request: request.path.startswith(("/txn", "/kv/")))
+        done = anchor("import", plain_file)
+    assert opened(client, key, ann) == SECRET
+    assert (done.code != 0, "injected" in done.err) == (True, True)
 
 
 @pytest.mark.parametrize("old", [b"", b"zebra", b"anchor-age-v1:x", ENCRYPTED_PREFIX[:-1] + b"y"])
