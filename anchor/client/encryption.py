@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from functools import cache
 from io import BytesIO
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.errors import DecryptionError
-from anchor.conventions.text import ENCRYPTION_MARKER, age_file, is_encrypted, printable
+from anchor.conventions.text import ENCRYPTION_MARKER, check_whole_word, is_encrypted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -25,7 +25,10 @@ _MAX_KEY_FILE_BYTES = 1 << 20
 _AGE_IDENTITY_PREFIX = "AGE-SECRET-KEY-1"
 _SSH_IDENTITY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]+-----", re.DOTALL)
 # What >> makes of a file without a final newline. A comment may also mention a key on purpose.
-_JOINED_RECIPIENT = re.compile(r"[^\W_](?:age1[a-z0-9]{58}|ssh-(?:ed25519|rsa) AAAA)")
+_JOINED_RECIPIENT = re.compile(r"[A-Za-z0-9](age1[a-z0-9]{58}|ssh-(?:ed25519|rsa) AAAA\S+)")
+# Base64 ignores what follows its padding. That is right for a comment or a stray quote, but a
+# program must not get only the password of WORD@db/shop.
+_CONTINUED_WORD = re.compile(rb"[^=]*+=[^\s\\]*[A-Za-z0-9]")
 _SSH_KINDS = "an SSH key of type Ed25519 or RSA (2048 to 4096 bits)"
 
 
@@ -74,11 +77,15 @@ def _decrypt(value: bytes, identity: str | os.PathLike[str] | None) -> bytes:
         identities = _identities_in(path)
     except ValueError as error:
         raise ValueError(f"{subject}: {error}") from None
-    file, plain = BytesIO(age_file(value)), BytesIO()
+    if _CONTINUED_WORD.match(value):
+        check_whole_word(value)
+    plain = BytesIO()
     try:
         # pyrage.decrypt is quadratic in the recipients: 20 times slower than this for 200.
+        file = BytesIO(b64decode(value[len(ENCRYPTION_MARKER) :]))
         age.decrypt_io(file, plain, [each for _, each in identities])
     except (age.DecryptError, OSError, ValueError):
+        check_whole_word(value)
         raise ValueError(f"it was not encrypted for the {subject}, or is truncated") from None
     return plain.getvalue()
 
@@ -111,10 +118,12 @@ def read_key_file(path: Path) -> list[str]:
     if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or b"\0" in content[:2]:
         raise ValueError("the file is in UTF-16; save it as UTF-8")
     lines = content.decode("utf-8-sig", "replace").splitlines()
+    keys = [line.partition("#")[0].strip() for line in lines]
     for number, line in enumerate(lines, 1):
-        if _JOINED_RECIPIENT.search(line):
+        joined = _JOINED_RECIPIENT.search(line)
+        if joined and not any(each.startswith(joined[1]) for each in keys):
             raise ValueError(f"line {number}: a key has joined other text; give it its own line")
-    return [line.partition("#")[0].strip() for line in lines]
+    return keys
 
 
 def read_identities(path: Path) -> list[tuple[str, object]]:

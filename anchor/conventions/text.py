@@ -19,7 +19,7 @@ _ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
 ENCRYPTION_MARKER = b"anchor-age-v1:"
 ENCRYPTED_PREFIX = ENCRYPTION_MARKER + b"YWdlLWVuY3J5cHRpb24ub3JnL3Yx"  # age's header in Base64
 _WORD_START = ENCRYPTION_MARKER + b"YWdl"
-_UTF_16_PREFIX = b"\0".join(bytes([each]) for each in ENCRYPTED_PREFIX)  # in either byte order
+UTF_16_PREFIX = b"\0".join(bytes([each]) for each in ENCRYPTED_PREFIX)  # in either byte order
 _MIN_AGE_TAIL_BYTES = 44 + 16 + 16  # the header's MAC and newline, the nonce, and one chunk's tag
 
 
@@ -66,8 +66,8 @@ def is_encrypted(value: bytes) -> bool:
     return value.startswith(ENCRYPTED_PREFIX)
 
 
-def age_file(value: bytes) -> bytes:
-    """Return the age file in an encrypted value. Raises ValueError unless it is one whole word.
+def check_whole_word(value: bytes) -> None:
+    """Raise ValueError unless a value is exactly one encrypted word.
 
     White space is ignored, and so are the backslashes that JSON and Java properties add. Only
     decryption detects some truncations near the end.
@@ -78,7 +78,7 @@ def age_file(value: bytes) -> bytes:
         is_all_text = binascii.b2a_base64(file, newline=False) == text
         has_payload = len(file.partition(b"\n--- ")[2]) >= _MIN_AGE_TAIL_BYTES
         if is_encrypted(value) and is_all_text and has_payload:
-            return file
+            return
     raise ValueError("it is truncated, or other text follows the encrypted word")
 
 
@@ -88,15 +88,15 @@ def unusable_secret_warning(key: bytes, value: bytes) -> str | None:
     advice = "give the secret its own key, or encrypt the whole value"
     if value.startswith(_WORD_START):
         try:
-            age_file(value)
+            check_whole_word(value)
         except ValueError as error:
-            return f"{name} cannot be decrypted: {error}; if it is part of a longer text, {advice}"
+            return f"{name} is not one secret: {error}; if it is part of a longer text, {advice}"
     elif ENCRYPTED_PREFIX in value:
         return (
             f"{name} has an encrypted value inside a list or other text, which programs get as "
             f"ciphertext; {advice}"
         )
-    elif _UTF_16_PREFIX in value:
+    elif UTF_16_PREFIX in value:
         return (
             f"{name} has an encrypted value in UTF-16, which programs get as ciphertext; save the "
             "file as UTF-8 without a byte order mark"

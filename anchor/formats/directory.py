@@ -14,7 +14,7 @@ import stat
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from anchor.conventions.text import printable
 from anchor.formats.text import Findings, ImportFormatError, binary_line
@@ -31,40 +31,42 @@ _MAX_FILE_NAME_BYTES = 255
 _MEMORY_BYTES = 16 << 20
 
 
-class _Walk(NamedTuple):
-    root: Path
-    skips_large: bool
+def convert_directory(root: Path, findings: Findings) -> Iterator[bytes]:
+    """Yield one line for each file, with its exact bytes. Raises ImportFormatError or OSError."""
+    for line in convert_small_files(root, findings):
+        if findings.large_files:
+            break
+        yield line
+    if findings.large_files:
+        raise ImportFormatError(
+            f"{findings.large_files[0]} exceeds the maximum size of a value, 3 MiB"
+        )
 
 
-def convert_directory(
-    root: Path, findings: Findings, *, skips_large: bool = False
-) -> Iterator[bytes]:
-    """Yield one line for each file, with its exact bytes. Raises ImportFormatError or OSError.
-
-    With ``skips_large``, a file that is too large for a value gets a warning instead of an error.
-    """
+def convert_small_files(root: Path, findings: Findings) -> Iterator[bytes]:
+    """Like ``convert_directory``, but only record the files that are too large for a value."""
 
     def read(real: Path, found: Findings) -> Iterator[bytes]:
-        return _directory(_Walk(root, skips_large), Path(), (real,), found)
+        return _directory(root, Path(), (real,), found)
 
     is_in_volume = any(part.startswith("..") for part in _real(root).parts)
     yield from _one_version(root, read, findings) if is_in_volume else read(_real(root), findings)
 
 
 def _directory(
-    walk: _Walk, name: Path, ancestors: tuple[Path, ...], findings: Findings
+    root: Path, name: Path, ancestors: tuple[Path, ...], findings: Findings
 ) -> Iterator[bytes]:
-    """Convert ``walk.root / name``. ``ancestors`` are the real paths from the root to it."""
+    """Convert ``root / name``. ``ancestors`` are the real paths from the root to it."""
     directory = ancestors[-1]
 
     def read(version: Path, found: Findings) -> Iterator[bytes]:
-        return _entries(walk, name, _volume_entries(directory, version), ancestors, found)
+        return _entries(root, name, _volume_entries(directory, version), ancestors, found)
 
     data = directory / _DATA
     is_copy = data.is_dir() and any(directory.glob("..[0-9]*_*"))  # as by cp -rL
     if (data.is_symlink() or is_copy) and _real(data).parent == directory:
         return _one_version(data, read, findings)
-    return _entries(walk, name, directory.iterdir(), ancestors, findings)
+    return _entries(root, name, directory.iterdir(), ancestors, findings)
 
 
 def _volume_entries(directory: Path, version: Path) -> Iterable[Path]:
@@ -94,6 +96,7 @@ def _one_version(
                     raise
             if _real(link) == version:
                 findings.skipped_paths |= found.skipped_paths
+                findings.large_files += found.large_files
                 for warning in found.warnings:
                     findings.warn(warning)
                 spool.seek(0)
@@ -103,11 +106,7 @@ def _one_version(
 
 
 def _entries(
-    walk: _Walk,
-    parent: Path,
-    paths: Iterable[Path],
-    ancestors: tuple[Path, ...],
-    findings: Findings,
+    root: Path, parent: Path, paths: Iterable[Path], ancestors: tuple[Path, ...], findings: Findings
 ) -> Iterator[bytes]:
     for path in sorted(paths, key=lambda each: each.name):
         if path.name == ".git":
@@ -118,21 +117,19 @@ def _entries(
         elif real in ancestors:
             reason = "it is a link to a directory that contains it"
         elif path.is_dir():
-            yield from _directory(walk, name, (*ancestors, real), findings)
-        elif walk.skips_large and path.is_file() and path.stat().st_size > MAX_VALUE_BYTES_LIMIT:
-            reason = "it exceeds 3 MiB; if it has secrets, name the file itself"
+            yield from _directory(root, name, (*ancestors, real), findings)
         elif path.is_file():
             with path.open("rb") as file:
                 value = file.read(MAX_VALUE_BYTES_LIMIT + 1)
             if len(value) > MAX_VALUE_BYTES_LIMIT:
-                shown = walk.root / name
-                raise ImportFormatError(f"{shown} exceeds the maximum size of a value, 3 MiB")
-            yield binary_line(os.fsencode(name), value)
+                findings.large_files.append(root / name)
+            else:
+                yield binary_line(os.fsencode(name), value)
         else:
             reason = "it is not a regular file"
         if reason:
             findings.skipped_paths.add(os.fsencode(name))
-            findings.warn(f"{printable(str(walk.root / name), 200)} was skipped: {reason}")
+            findings.warn(f"{printable(str(root / name), 200)} was skipped: {reason}")
 
 
 def _real(path: Path) -> Path:

@@ -14,6 +14,7 @@ from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
+    from pathlib import Path
 
 MAX_LINE_BYTES = 32 << 20
 """Exceeds the size of the largest value in any encoding."""
@@ -117,6 +118,8 @@ class Findings:
     is_etcd: bool = False
     skipped_paths: set[bytes] = field(default_factory=set)
     """The entries of a directory that gave no key, so that ``--prune`` must not act on them."""
+    large_files: list[Path] = field(default_factory=list)
+    """The files of a directory that are too large for a value."""
     warnings: list[str] = field(default_factory=list)
 
     def add_leased(self, key: bytes, lease: int) -> None:

@@ -22,12 +22,20 @@ def word(request):
     return next(each for each in words if each.count("=") == request.param)
 
 
-@pytest.mark.parametrize("rest", ["@db/shop", "/shop", "!", "\\", " x", "\n{}", ":{}", "é"])
-def test_text_after_the_word_is_an_error(word, identity, rest):
+@pytest.mark.parametrize("rest", ["@db/shop", "/shop", ":5432", ":{}"])
+def test_text_that_continues_the_word_is_an_error(word, identity, rest):
     value = (word + rest.format(word)).encode()
     assert "other text follows" in unusable_secret_warning(b"k", value)
     with pytest.raises(DecryptionError, match="other text follows"):
         decrypt("k", value, identity)
+
+
+@pytest.mark.parametrize("rest", [" # rotated, a=b", '",', "\0", r"\n", "\n{}"])
+def test_a_remark_after_the_padding_gets_a_warning_but_still_decrypts(word, identity, rest):
+    value = (word + rest.format(word)).encode()
+    assert "other text follows" in unusable_secret_warning(b"k", value)
+    if word.endswith("="):
+        assert decrypt("k", value, identity) == b""
 
 
 def test_white_space_and_escapes_are_no_other_text(word, identity):

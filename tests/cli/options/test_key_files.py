@@ -44,7 +44,7 @@ def test_recipients_may_have_labels(file):
         ("-----BEGIN OPENSSH PRIVATE KEY-----", "line 3: this is a private key"),
         ("", "no public key"),
         (f"# ann{PUBLIC}", "line 3: a key has joined other text"),
-        (f"{SSH_KEY} bob@laptop{SSH_KEY}", "line 3: a key has joined other text"),
+        (f"{PUBLIC} # bob@laptop{SSH_KEY}", "line 3: a key has joined other text"),
     ],
     ids=["short", "short-ssh", "ecdsa", "private", "private-ssh", "none", "joined", "joined-ssh"],
 )
@@ -56,6 +56,11 @@ def test_an_invalid_recipient_is_never_skipped(file, line, error):
 
 def test_a_comment_may_mention_a_key(file):
     file.write_text(f"#{SSH_KEY}\n{PUBLIC} # replaces {new_key_pair()[1]}\n")
+    assert value_types.recipients_file(str(file)) == (PUBLIC,)
+
+
+def test_a_joined_key_is_no_error_once_it_has_its_own_line_too(file):
+    file.write_text(f"# ann{PUBLIC}\n{PUBLIC} # 旧密钥{new_key_pair()[1]}\n")
     assert value_types.recipients_file(str(file)) == (PUBLIC,)
 
 

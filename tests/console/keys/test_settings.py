@@ -286,6 +286,13 @@ def test_a_user_gets_the_controls_that_the_permissions_allow(tabs, secure_cluste
     send(node, "DELETE", "/users/promoter")
 
 
+def test_an_inner_prefix_is_no_part_of_the_outer_one(tabs, node):
+    put_values(node, "outer/", {"a": "1", "eu/a": "2", "eu/b": "3"})
+    for first, second in ("outer/", "outer/eu/"), ("outer/eu/", "outer/"):
+        page = tabs.open(node, f"keys?prefix={first}&compare={second}")
+        expect(names(page)).to_have_text(["a", "b"])
+
+
 def test_a_phone_switches_between_the_tree_and_the_table(tabs, node):
     put(node, f"0phone/{'long-' * 30}", "value-" * 15)
     page = tabs.open(node, "keys", phone=True)

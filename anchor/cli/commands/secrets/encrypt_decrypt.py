@@ -16,7 +16,7 @@ from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, USAGE, write
 from anchor.cli.terminal.streams import open_input
 from anchor.client import DecryptionError
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
-from anchor.conventions.text import age_file, counted, is_encrypted
+from anchor.conventions.text import check_whole_word, counted, is_encrypted
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
 from anchor.formats.text import wide_encoding
 
@@ -104,7 +104,7 @@ def _decrypt_file(plan: RunSubcommand, path: Path) -> int:
 def plain_text(plan: RunSubcommand, occurrence: Occurrence) -> bytes:
     """Decrypt a value in a file. Raises ValueError, which names the line."""
     try:
-        age_file(occurrence.value)
+        check_whole_word(occurrence.value)
         return decrypted(plan, b"", occurrence.value)
     except DecryptionError as error:
         reason = error.detail

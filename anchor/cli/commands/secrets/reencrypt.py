@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import stat
 from contextlib import suppress
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from anchor.cli.commands.secrets.encrypt_decrypt import check_recipients, plain_text
@@ -24,10 +26,10 @@ from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, PRECONDITION_FAILED
 from anchor.client import DecryptionError
 from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
 from anchor.conventions.effects import Effect
-from anchor.conventions.text import ENCRYPTED_PREFIX, counted, is_encrypted, printable
+from anchor.conventions.text import UTF_16_PREFIX, counted, is_encrypted, printable
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
-from anchor.formats.directory import convert_directory
-from anchor.formats.text import Findings, ImportFormatError, wide_encoding
+from anchor.formats.directory import convert_small_files
+from anchor.formats.text import Findings, ImportFormatError
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
@@ -129,25 +131,28 @@ def _reencrypt_files(plan: RunSubcommand) -> int:
 
 
 def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
-    """Yield a file, or the text files that ``import`` reads in a directory, each once."""
+    """Yield a file, or the files that ``import`` finds in a directory, each once."""
     if not root.is_dir():
         if not stat.S_ISREG(root.stat().st_mode):
             raise ImportFormatError(f"{root} is not a regular file, so it cannot be replaced")
         yield root, root.read_bytes()
         return
     findings, seen = Findings(), set()
-    for name, content in puts(convert_directory(root, findings, skips_large=True)):
-        path = root / os.fsdecode(name)
-        if b"\0" in content and not wide_encoding(content):  # A longer word would corrupt it.
-            if ENCRYPTED_PREFIX in content:
-                print_error(
-                    f"warning: {path} was skipped: it has an encrypted value, but is binary"
-                )
-        elif path.resolve() not in seen:
+    small = puts(convert_small_files(root, findings))
+    files = ((root / os.fsdecode(name), content) for name, content in small)
+    large = ((path, path.read_bytes()) for path in findings.large_files if _may_have_secret(path))
+    for path, content in chain(files, large):  # Reading the small files finds the large ones.
+        if path.resolve() not in seen:
             seen.add(path.resolve())
             yield path, content
     for warning in findings.warnings:
         print_error(f"warning: {warning}")
+
+
+def _may_have_secret(path: Path) -> bool:
+    """Search a large file without loading it."""
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        return any(content.find(word) >= 0 for word in (b"anchor-age-v1", UTF_16_PREFIX))
 
 
 def _replace_file(path: Path, content: bytes) -> None:

@@ -250,16 +250,15 @@ def test_the_guard_advises_encrypt_for_a_file(anchor, app, key, tmp_path):
     assert "--recipient" in anchor("put", key, "new").err
 
 
-def test_reencrypt_skips_large_and_binary_files_with_a_warning(offline, ann, tmp_path):
+def test_reencrypt_finds_the_secrets_in_large_files_too(offline, ann, bob, tmp_path):
     (tmp_path / "config/data").mkdir(parents=True)
-    (tmp_path / "config/data/large").write_bytes(bytes(4 << 20))
-    (log := tmp_path / "config/log").write_text(binary := f"\0\0{word(ann)}\0")
-    (tmp_path / "config/pw").write_text(word(ann), encoding="utf-16")
-    done = offline("reencrypt", "--file=config", ann.identity, ann.recipient)
-    assert done.stdout == b"config/pw\n1 value is re-encrypted\n"
-    assert b"large was skipped" in done.stderr
-    assert b"log was skipped" in done.stderr
-    assert log.read_text() == binary
+    (tmp_path / "config/data/program").write_bytes(bytes(4 << 20))
+    (large := tmp_path / "config/large").write_text("#" * (4 << 20) + f"\nPW={word(ann)}\n")
+    (tmp_path / "config/pw").write_text(word(ann))
+    done = offline("reencrypt", "--file=config", ann.identity, ann.recipient, bob.recipient)
+    assert done.stdout == b"config/pw\nconfig/large\n2 values are re-encrypted\n"
+    assert done.stderr == b""
+    assert offline("decrypt", f"--file={large}", bob.identity).stdout.endswith(b"=%b\n" % SECRET)
 
 
 @pytest.mark.parametrize(

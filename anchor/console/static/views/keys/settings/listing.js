@@ -58,7 +58,7 @@ export function matches(filter, name, ...values) {
  * are each an entry, null for a missing key, or undefined for an unknown one.
  */
 export function compare(source, target, user) {
-  const names = [...new Set([...source.entries.keys(), ...target.entries.keys()])].sort();
+  const names = [...new Set([...ownNames(source, target), ...ownNames(target, source)])].sort();
   const rows = names.map((name) => {
     const [from, to] = [source, target].map((listing) => lookUp(listing, name, user));
     const state = stateOf(from, to);
@@ -69,6 +69,13 @@ export function compare(source, target, user) {
   });
   const rank = ({ state }) => ({ extra: 1, unknown: 2, same: 3 })[state] ?? 0;
   return rows.sort((left, right) => rank(left) - rank(right));
+}
+
+/** If shop/ is compared with shop/eu/, the keys of shop/eu/ are no settings of shop/. */
+function ownNames({ prefix, entries }, other) {
+  const isOuter = other.prefix !== prefix && other.prefix.startsWith(prefix);
+  const isInner = (name) => isOuter && (prefix + name).startsWith(other.prefix);
+  return [...entries.keys()].filter((name) => !isInner(name));
 }
 
 function lookUp({ prefix, entries, next }, name, user) {
