@@ -33,7 +33,7 @@ from anchor.formats.text import Findings, ImportFormatError
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
     from anchor.cli.parse.actions import RunSubcommand
@@ -131,7 +131,7 @@ def _reencrypt_files(plan: RunSubcommand) -> int:
 
 
 def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
-    """Yield a file, or the files that ``import`` finds in a directory, each once."""
+    """Yield a file, or those text files of a directory that have secrets, each once."""
     if not root.is_dir():
         if not stat.S_ISREG(root.stat().st_mode):
             raise ImportFormatError(f"{root} is not a regular file, so it cannot be replaced")
@@ -140,19 +140,31 @@ def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
     findings, seen = Findings(), set()
     small = puts(convert_small_files(root, findings))
     files = ((root / os.fsdecode(name), content) for name, content in small)
-    large = ((path, path.read_bytes()) for path in findings.large_files if _may_have_secret(path))
-    for path, content in chain(files, large):  # Reading the small files finds the large ones.
-        if path.resolve() not in seen:
+    large = _mapped(findings.large_files)  # Reading the small files fills this list.
+    for path, content in chain(files, large):
+        if path.resolve() not in seen and _is_text_with_secrets(path, content):
             seen.add(path.resolve())
-            yield path, content
+            yield path, content[:]
     for warning in findings.warnings:
         print_error(f"warning: {warning}")
 
 
-def _may_have_secret(path: Path) -> bool:
-    """Search a large file without loading it."""
-    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-        return any(content.find(word) >= 0 for word in (b"anchor-age-v1", UTF_16_PREFIX))
+def _mapped(paths: Iterable[Path]) -> Iterator[tuple[Path, bytes | mmap.mmap]]:
+    """Yield files that can be searched without loading them."""
+    for path in paths:
+        with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as view:
+            yield path, view
+
+
+def _is_text_with_secrets(path: Path, content: bytes | mmap.mmap) -> bool:
+    """Warn of a binary file with secrets, such as a backup, which other words would corrupt."""
+    is_utf_16 = content.find(UTF_16_PREFIX) >= 0
+    if not is_utf_16 and content.find(b"anchor-age-v1") < 0:
+        return False
+    is_text = content.find(b"\0\0\0" if is_utf_16 else b"\0") < 0
+    if not is_text:
+        print_error(f"warning: {path} was skipped: it has an encrypted value, but is binary")
+    return is_text
 
 
 def _replace_file(path: Path, content: bytes) -> None:

@@ -261,6 +261,19 @@ def test_reencrypt_finds_the_secrets_in_large_files_too(offline, ann, bob, tmp_p
     assert offline("decrypt", f"--file={large}", bob.identity).stdout.endswith(b"=%b\n" % SECRET)
 
 
+@pytest.mark.parametrize("size", [3, 4 << 20])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_reencrypt_leaves_a_backup_or_a_database_intact(offline, ann, tmp_path, size, encoding):
+    (tmp_path / "config").mkdir()
+    (backup := tmp_path / "config/backup").write_bytes(
+        content := word(ann).encode(encoding) + bytes(size)
+    )
+    (tmp_path / "config/pw").write_text(word(ann), encoding=encoding)
+    done = offline("reencrypt", "--file=config", ann.identity, ann.recipient)
+    assert (done.stdout, backup.read_bytes()) == (b"config/pw\n1 value is re-encrypted\n", content)
+    assert b"backup was skipped" in done.stderr
+
+
 @pytest.mark.parametrize(
     ("before", "separator"),
     [("{} # ann: ", "\n"), ("{}", "\n"), ("{} # ann\n", ""), ("{}\nRECIPIENT=", "")],
