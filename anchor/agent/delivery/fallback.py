@@ -77,7 +77,10 @@ def require_response(client: Client, prefix: bytes) -> None:
     thread = threading.Thread(target=read, daemon=True, name="probe")
     thread.start()
     thread.join(RESPONSE_SECONDS)
-    if thread.is_alive():
+    # After a rejection, the read waits for a new token, and not for the cluster.
+    credentials = internal.credentials_of(client)
+    command = credentials.token_command if credentials else None
+    if thread.is_alive() and not (command and command.is_rejected):
         raise Unreachable(f"the cluster has not responded within {RESPONSE_SECONDS:g} s")
 
 

@@ -59,7 +59,7 @@ class TokenCommand:
         self._token = ""
         self._failure = ""  # of the last run
         self._renew_at = -math.inf  # in Unix time
-        self._is_rejected = False
+        self.is_rejected = False  # whether a node has rejected the token, which has no replacement
         self._follows_rejection = False  # whether the token has replaced a rejected one
         self._finished_at = -math.inf
         self.forked()
@@ -72,7 +72,7 @@ class TokenCommand:
 
     @property
     def _needs_token(self) -> bool:
-        return self._is_rejected or time.time() >= self._renew_at
+        return self.is_rejected or time.time() >= self._renew_at
 
     def log_in(self) -> None:
         """If there is a terminal, block for the first run, so that a prompt is under no timeout."""
@@ -110,7 +110,7 @@ class TokenCommand:
                 return BadCredentials(f"{self._failure}; its last token was rejected")
             if self._follows_rejection and clock() < self._finished_at + PAUSE_SECONDS:
                 return None
-            self._is_rejected = True
+            self.is_rejected = True
             return rejection
 
     def _start_if_needed(self) -> None:
@@ -132,7 +132,7 @@ class TokenCommand:
         with self._lock:
             if token:
                 self._token, self._renew_at = token, _renewal_time(token)
-                self._follows_rejection, self._is_rejected = self._is_rejected, False
+                self._follows_rejection, self.is_rejected = self.is_rejected, False
             self._failure, self._finished_at, self._is_running = failure, clock(), False
 
 

@@ -174,7 +174,7 @@ def test_github_job_outlasts_its_tokens(site):
 def test_a_failing_token_command_is_an_outage_and_a_rejected_token_a_denial(site):
     site.client.put("shop/pool", "10")
     line = "exec ./anchor.pyz exec shop/ --cache cache {} -- sh -c 'echo pool=$POOL; {}'"
-    once = line.format("--timeout 3s", "")
+    once = line.format("--timeout 5s", "")  # longer than exec waits for a silent cluster
     site.run(once, site.admin)
     site.client.put("shop/pool", "20")
     for command in ("exit 7", "true"):  # A pipeline hides the exit code of curl.
