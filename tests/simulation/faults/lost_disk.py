@@ -93,7 +93,7 @@ def is_expendable(cluster: Cluster, node: Node) -> bool:
         counts_on_it = progress is not None and progress.match_index > other.raft.commit_index
         if other is not node and (other.is_paused or counts_on_it):
             return False
-        if not all(has_spare_vote(each, node.id) for each in other.known_configurations()):
+        if not all(has_spare_vote(cluster, each, node) for each in other.known_configurations()):
             return False
     return not is_a_learner_ahead(cluster, node)
 
@@ -112,7 +112,12 @@ def is_a_learner_ahead(cluster: Cluster, node: Node) -> bool:
     return any(last_entry > newest for last_entry in last_entries.values())
 
 
-def has_spare_vote(configuration: Configuration, member_id: str) -> bool:
-    """Return whether every quorum is still reachable without this member."""
+def has_spare_vote(cluster: Cluster, configuration: Configuration, node: Node) -> bool:
+    """Return whether every quorum is still reachable without this node.
+
+    A voter whose disk was lost earlier does not count, even if a leader has proposed its removal.
+    """
+    others = (each for each in cluster.nodes.values() if each is not node)
+    intact = {each.id for each in others if each.identity.is_in(configuration)}
     majorities = (configuration.voters, configuration.voters_outgoing)
-    return all(member_id not in voters or len(voters) >= 3 for voters in majorities)
+    return all(node.id not in each or 2 * len(each & intact) > len(each) for each in majorities)
