@@ -8,6 +8,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from anchor.cli.usage import manual
 from anchor.client import Client
 from tests.agent.discovery import page
 from tests.agent.discovery.programs import new_address, register_command, running, server_pid
@@ -110,7 +111,8 @@ def test_the_grpc_resolver_of_etcd_calls_the_healthy_instances(url, stack):
     registration = stack.enter_context(client.register("web", first, meta={"zone": "a"}))
     stack.enter_context(client.register("web2", other))
     registration.wait_registered(RESPONSE_SECONDS)
-    target = re.search(r'"(etcd:.*?)"', page.TEXT)[1]
+    reference = (manual.DIRECTORY / "reference-discovery.md").read_text()
+    target = re.search(r'"(etcd:.*?)"', reference)[1]
     with go_scenario("resolve", url, target, *addresses) as program:
 
         def servers():
