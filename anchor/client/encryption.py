@@ -26,8 +26,9 @@ _AGE_IDENTITY_PREFIX = "AGE-SECRET-KEY-1"
 _SSH_IDENTITY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]+-----", re.DOTALL)
 # What >> makes of a file without a final newline. A comment may also mention a key on purpose.
 _JOINED_RECIPIENT = re.compile(r"[A-Za-z0-9](age1[a-z0-9]{58}|ssh-(?:ed25519|rsa) AAAA\S+)")
-# Base64 ignores what follows its padding. That is right for a comment or a stray quote, but a
-# program must not get only the password of WORD@db/shop.
+# A word ends with its padding; only older versions of b64decode stop there. A comment or a stray
+# quote may follow, but a program must not get only the password of WORD@db/shop.
+_END_OF_WORD = re.compile(rb"(?<==)(?![\s\\]*=)")
 _CONTINUED_WORD = re.compile(rb"[^=]*+=[^\s\\]*[A-Za-z0-9]")
 _SSH_KINDS = "an SSH key of type Ed25519 or RSA (2048 to 4096 bits)"
 
@@ -79,10 +80,10 @@ def _decrypt(value: bytes, identity: str | os.PathLike[str] | None) -> bytes:
         raise ValueError(f"{subject}: {error}") from None
     if _CONTINUED_WORD.match(value):
         check_whole_word(value)
-    plain = BytesIO()
+    word, plain = _END_OF_WORD.split(value, maxsplit=1)[0], BytesIO()
     try:
         # pyrage.decrypt is quadratic in the recipients: 20 times slower than this for 200.
-        file = BytesIO(b64decode(value[len(ENCRYPTION_MARKER) :]))
+        file = BytesIO(b64decode(word[len(ENCRYPTION_MARKER) :]))
         age.decrypt_io(file, plain, [each for _, each in identities])
     except (age.DecryptError, OSError, ValueError):
         check_whole_word(value)

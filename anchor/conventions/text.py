@@ -74,7 +74,7 @@ def check_whole_word(value: bytes) -> None:
     """
     text = re.sub(rb"\s|\\(?=[/=])", b"", value.removeprefix(ENCRYPTION_MARKER))
     with suppress(binascii.Error):
-        file = binascii.a2b_base64(text)  # This ignores whatever follows the padding.
+        file = binascii.a2b_base64(text)  # This may ignore what follows the padding.
         is_all_text = binascii.b2a_base64(file, newline=False) == text
         has_payload = len(file.partition(b"\n--- ")[2]) >= _MIN_AGE_TAIL_BYTES
         if is_encrypted(value) and is_all_text and has_payload:
