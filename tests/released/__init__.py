@@ -1,25 +1,29 @@
 """Compatibility tests: this version against the released versions.
 
-Programs that use a release's flags, subcommands, routes and ``anchor.client``, and data that the
-release stored, must work in every later version. These tests run the release itself, from its
-commit, next to the current code:
+They run each release itself, from its commit, next to the current code, and check the promises of
+``.github/CONTRIBUTING.md``. Right and safe defaults come before the first of these.
 
-- ``test_data.py``: the release's data directories and backups open with identical contents.
-- ``test_upgrade.py``: a rolling upgrade and downgrade under load loses no write.
-- ``test_responses.py``: both versions give the same results over HTTP, through the subcommands and
-  through ``anchor.client``. The old CLI and client also work with a current cluster.
-- ``test_history.py``: the same for history, transactions, watches, users and the etcd API.
-- ``test_instance_states.py``: each version reads and obeys the instance states of the other.
-- ``test_newer_data.py``: a release rejects data of a newer protocol and leaves it intact.
+- **Programs** that follow the user docs of the last release keep working. They are broken only
+  where users gain, with the step in the release notes. ``test_responses.py`` compares the results
+  over HTTP, of the subcommands and of ``anchor.client``, and runs the release's CLI and client
+  against a current cluster. ``test_history.py`` does the same for history, transactions, watches,
+  users and the etcd API.
+- **Rolling upgrades** are from the last release only. ``test_upgrade.py`` upgrades and downgrades a
+  cluster under load. Cases that mix this version with an earlier release are no promise: they cover
+  old data, or code for that release which still exists.
+- **Data** that any release has stored opens whole in every later one. ``test_data.py`` and
+  ``test_archive.py`` open directories, backups and archives. In ``test_newer_data.py``, a release
+  rejects data of a newer protocol and leaves it intact.
 
 Maintenance:
 
-- If a test fails, existing programs would fail too, so fix the product. If the release was wrong
-  and the change is deliberate, record it with the reason in ``corrections.py``.
-- After each release, add its version and commit to ``versions.py``. ``conftest.py`` explains
-  which releases CI runs.
-- ``contents.py``, ``interface.py`` and ``program.py`` run with the packages of every version. When
-  an internal name changes, make them accept both names.
+- If a comparison of programs fails, users' programs would fail too. Fix the product, unless users
+  gain from the change. In that case, record it with the reason in ``corrections.py``, and put the
+  user's step into the release notes. If a test of data fails, always fix the product.
+- After each release, add its version and commit to ``versions.py``, and empty the lists of
+  ``corrections.py``. ``conftest.py`` explains which releases CI runs.
+- ``contents.py`` runs with the packages of every version, and ``interface.py`` and ``program.py``
+  with those of the last release too. When an internal name changes, make them accept both names.
 
 The old sources are extracted with ``git archive`` into ``.cache/`` and use the dependencies of the
 current environment. Without Git history (a source archive or a shallow clone) the tests are

@@ -1,4 +1,4 @@
-"""Prints a version's public interface as JSON. Runs with the packages of any version.
+"""Prints a version's public interface as JSON. Also runs with the last release's packages.
 
 The interface is every export of ``anchor.client`` with its signatures, and the parsed meaning of a
 set of command lines. Later versions may add to it but not remove from it.
@@ -6,33 +6,16 @@ set of command lines. Later versions may add to it but not remove from it.
 
 from __future__ import annotations
 
-import importlib
 import inspect
 import json
 import re
 import tempfile
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from typing import Any
 
 import anchor.client
-
-# The module and the name of the command-line parser, from the newest version to the oldest.
-PARSERS = (
-    ("anchor.cli.parse", "parse_command_line"),
-    ("anchor.cli.plan", "plan_for"),
-    ("anchor.plan", "plan_for"),
-)
-
-# The names that the releases use for the parser's internal classes and fields.
-RELEASED_NAMES = {
-    "RunSubcommand": "RunVerb",
-    "UsageErrors": "Mistakes",
-    "background": "behind",
-    "connect_timeout_ms": "patience_ms",
-    "subcommand": "verb",
-}
+from anchor.cli.parse import parse_command_line
 
 SUBCOMMANDS = (
     "get", "put", "del", "ls", "import", "export", "status", "members", "leader", "dashboard",
@@ -107,59 +90,30 @@ def describe_class(value: type) -> dict[str, object]:
 
 
 HUMAN_READABLE_FIELDS = {"text", "lines", "hint", "warnings"}
-# Where bc17e58 keeps the options of subcommands that no command line here gives.
-IGNORED_FIELDS = {
-    "allow_empty_values", "archive", "grace_ms", "is_confirmed", "is_dry_run", "is_exact",
-    "is_forced", "limit", "message", "points", "prefix", "revisions", "timezone", "with_values",
-}  # fmt: skip
-
-
-def released_fields(plan: Any) -> dict[str, object]:
-    """Return a subcommand's own flags as the fields that the releases have for them."""
-    table = importlib.import_module("anchor.cli.parse.subcommands").SUBCOMMANDS
-    users = importlib.import_module(f"anchor.cli.commands.{table['user list'].module}")
-    return {
-        **{name: plan.options.get(name) for name in ("revision", "since", "value")},
-        **{f"{name}_ms": plan.options.get(name) for name in ("wait", "ttl")},
-        **{f"as_{name}": f"--{name}" in plan.switches for name in ("json", "learner", "prefix")},
-        "grants": users.requested_grants(plan) or None,
-    }
 
 
 def to_json(value: object) -> object:
     """Convert a plan, or a value inside one, to a JSON type."""
     if is_dataclass(value):
-        ignored = HUMAN_READABLE_FIELDS | (IGNORED_FIELDS if hasattr(value, "operands") else set())
-        names = (each.name for each in fields(value) if each.name not in ignored)
-        described = {RELEASED_NAMES.get(name, name): getattr(value, name) for name in names}
-        return described | (released_fields(value) if "switches" in described else {})
+        names = (each.name for each in fields(value) if each.name not in HUMAN_READABLE_FIELDS)
+        return {name: getattr(value, name) for name in names}
+    if isinstance(value, frozenset):
+        return sorted(map(str, value))
     return dict(value) if isinstance(value, Mapping) else str(value)
-
-
-def plan_for(arguments: list[str], environ: Mapping[str, str]) -> object:
-    """Parse a command line with the running version's parser."""
-    for module, name in PARSERS:
-        with suppress(ModuleNotFoundError):
-            return getattr(importlib.import_module(module), name)(arguments, environ, "anchor")
-    raise AssertionError("add this version's parser to PARSERS")
 
 
 def describe_plan(arguments: list[str], environ: Mapping[str, str]) -> dict[str, object]:
     """Return the plan that a command line parses to."""
-    plan = plan_for(arguments, environ)
-    kind = type(plan).__name__
-    return {"kind": RELEASED_NAMES.get(kind, kind), "plan": plan}
+    plan = parse_command_line(arguments, environ, "anchor")
+    return {"kind": type(plan).__name__, "plan": plan}
 
 
 def flags_in_help() -> set[str]:
     """Return every flag that appears in a help text."""
-    plans = [
-        plan_for([*subcommand, "--help"], {})
-        for subcommand in ([], *([each] for each in SUBCOMMANDS))
-    ]
-    plans += [plan_for(["help", page], {}) for page in ("flags", "reference-commands")]
-    found = {flag for plan in plans for flag in re.findall(r"--[a-z][a-z-]+", str(plan))}
-    return {flag for flag in found if not flag.endswith("-")}  # 0.7.0 wraps lines inside flags
+    lines = [[*subcommand, "--help"] for subcommand in ([], *([each] for each in SUBCOMMANDS))]
+    lines += [["help", page] for page in ("flags", "reference-commands")]
+    texts = (str(parse_command_line(line, {}, "anchor")) for line in lines)
+    return {flag for text in texts for flag in re.findall(r"--[a-z][a-z-]+", text)}
 
 
 def main() -> None:

@@ -1,15 +1,13 @@
-"""A program that calls every method of the released ``anchor.client`` with every argument.
+"""A program that uses the keys, history, locks and members through ``anchor.client``.
 
-Usage: ``python …/program.py PROTOCOL ENDPOINTS MEMBER ADDRESS HTTP_ADDRESS``. The program uses the
-features of the release with that protocol, and runs with the packages of that or any later version.
-The cluster must be empty, led by ``node1``, and have MEMBER as a learner; MEMBER is a learner again
-afterwards. Without MEMBER the cluster must have no leader. The output is JSON: the result of each
-call, and the methods and arguments that were not used.
+Usage: ``python …/program.py ENDPOINTS MEMBER ADDRESS HTTP_ADDRESS``. The program runs with the
+packages of the last release or of this version. The cluster must be empty, led by ``node1``, and
+have MEMBER as a learner; MEMBER is a learner again afterwards. Without MEMBER the cluster must have
+no leader. The output is the result of each call, as JSON.
 """
 
 from __future__ import annotations
 
-import inspect
 import json
 import sys
 import threading
@@ -33,14 +31,12 @@ from anchor.client import (
 )
 
 TIMEOUT = 60.0  # timeout in seconds, long enough for a busy machine
-NEWEST_USED_PROTOCOL = 4  # the program is the same for all later ones
 
 results: list[tuple[str, object]] = []
-used: set[tuple[str, str]] = set()
 
 
 class RecordingClient:
-    """Wraps a client and records the methods and arguments used, and the results."""
+    """Wraps a client and records the results of its methods."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -49,8 +45,6 @@ class RecordingClient:
         method = getattr(self._client, name)
 
         def call(*arguments: object, **named: object) -> Any:
-            given = inspect.signature(method).bind(*arguments, **named).arguments
-            used.update((name, each) for each in ("", *given))
             result = outcome_of(lambda: method(*arguments, **named))
             results.append((name, {"mod_index": result} if name.startswith("put") else result))
             return result
@@ -178,18 +172,6 @@ def use_errors() -> None:
     results.append(("made", [*constructed, all(issubclass(each, ClientError) for each in errors)]))
 
 
-def unused_arguments() -> list[str]:
-    """Return the client's methods and arguments that were not used."""
-    methods = inspect.getmembers(Client, inspect.isfunction)
-    available = {
-        (name, argument)
-        for name, method in methods
-        for argument in ("", *list(inspect.signature(method).parameters)[1:])
-        if not name.startswith("_")
-    }
-    return sorted(f"{name}({argument})" for name, argument in available - used)
-
-
 def to_json(value: object) -> object:
     """Convert a result to a JSON type."""
     if is_dataclass(value):
@@ -197,15 +179,14 @@ def to_json(value: object) -> object:
     return value.decode("latin-1") if isinstance(value, bytes) else str(value)
 
 
-def main(protocol: str, endpoints: str, *extra: str) -> None:
+def main(endpoints: str, *extra: str) -> None:
     """Run the calls and print the results."""
     with Client(endpoints, timeout=6, patience=6, sessions=bool(extra), sleep=time.sleep) as client:
         recording = RecordingClient(client)
         if extra:
             use_keys(recording)
-            if int(protocol) >= NEWEST_USED_PROTOCOL:
-                use_history(recording, client.endpoints[0])
-                use_locks(recording)
+            use_history(recording, client.endpoints[0])
+            use_locks(recording)
             use_members(recording, client.endpoints[0], *extra)
             use_errors()
             results.append(("attributes", [client.endpoints, client.timeout, client.patience]))
@@ -213,7 +194,7 @@ def main(protocol: str, endpoints: str, *extra: str) -> None:
             recording.leader()
             recording.get("a", consistency="stale")
         recording.close()
-    print(json.dumps({"said": results, "left out": unused_arguments()}, default=to_json))
+    print(json.dumps(results, default=to_json))
 
 
 if __name__ == "__main__":

@@ -21,6 +21,9 @@ from tests.support.waiting import eventually
 only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
 """Marks a test of something that only the oldest release lacks."""
 
+only_last = pytest.mark.parametrize("released", RELEASED[-1:], ids=str)
+"""Marks a comparison of programs, which must keep working only from the last release."""
+
 
 def require_sources(released: Released) -> Path:
     """Return the directory with a release's source code. Skip the test without a Git history."""

@@ -41,11 +41,21 @@ def formats_of(releases, constant, path):
 def test_ci_runs_the_oldest_and_the_newest_two_and_the_extended_tier_the_rest(in_ci):
     extended = collect("extended")
     for test, releases in (
-        ("test_responses_match_the_release", RELEASED),
+        ("test_a_directory_of_released_backups_is_restored", RELEASED),
         ("test_doctor_knows_every_flag_that_a_release_lacks", SINCE_PROTOCOL_5),
     ):
         assert in_ci[test] == [releases[0], *releases[-2:]]
         assert extended[test] == [*releases[1:-2]]
+
+
+def test_ci_compares_programs_with_the_last_release(in_ci):
+    for test in (
+        "test_the_released_interface_is_unchanged",
+        "test_responses_match_the_release",
+        "test_routes_and_subcommands_respond_as_released",
+        "test_etcd_requests_get_the_released_responses",
+    ):
+        assert in_ci[test] == [RELEASED[-1]]
 
 
 @pytest.mark.parametrize(
