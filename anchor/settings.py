@@ -182,6 +182,8 @@ class Settings:
     credentials: CredentialFiles | None = None
     is_permissive: bool = False
     """Whether the node also accepts plaintext connections."""
+    is_insecure: bool = False
+    """Whether the node may run without TLS beyond loopback, or on data that required TLS."""
     allow_origins: tuple[str, ...] = ()
     """Origins that may send browser requests, such as ``https://a.example``."""
     audit_reads: tuple[str, ...] = ()

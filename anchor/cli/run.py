@@ -31,6 +31,7 @@ OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 _MODULES = {
     actions.RunNode: "serve.run_node",
     actions.RunCluster: "serve.local_cluster",
+    actions.CheckNodes: "serve.dry_run",
     actions.RunSubcommand: "commands.dispatch",
     actions.RunDashboard: "commands.monitor.dashboard",
 }

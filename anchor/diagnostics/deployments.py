@@ -78,7 +78,12 @@ class Process:
 
     def restart(self, changes: Options | None = None) -> str:
         """Return the command that runs this member with changed options."""
-        return with_flags(self._program, {**self._options, **(changes or {})})
+        return self._command({**self._options, **(changes or {})})
+
+    def _command(self, options: dict[str, Any]) -> str:
+        if "secure" in options:
+            options.pop("insecure", None)  # the two conflict
+        return with_flags(self._program, options)
 
     def move_data(self) -> str:
         """Return the command that moves the stopped member's data into ``$VOLUME``."""
@@ -184,7 +189,7 @@ class LocalCluster(Process):
             "log-format": "text",
         }
         options = {name: value for name, value in options.items() if value != defaults.get(name)}
-        return with_flags(self._program, {**options, **(changes or {})})
+        return self._command({**options, **(changes or {})})
 
     def start_advice(self, member_id: str) -> str:
         return self.restart_advice if self._includes(member_id) else super().start_advice(member_id)
@@ -228,7 +233,7 @@ class Service(Process):
         return self.restart()
 
     def upgrade(self, _member_id: str) -> str:
-        return "sudo ./anchor.pyz install"
+        return "sudo ./anchor.pyz install" + " --insecure" * ("insecure" in self._options)
 
     def add_voter(self, member_id: str) -> str:
         return "sudo ./anchor.pyz install" + super().add_voter(member_id).removeprefix(

@@ -7,6 +7,7 @@ node without TLS refuses to start on it. Only its existence counts.
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING
 
 from anchor.system.fsync import sync_directory
@@ -18,8 +19,8 @@ TLS_MARKER_FILE = "tls-required"
 
 
 def requires_tls(directory: Path) -> bool:
-    """Return whether the data directory has the marker. Raises OSError."""
-    return (directory / TLS_MARKER_FILE).exists()
+    """Return whether the data directory has the marker. One that cannot be entered has none."""
+    return os.path.exists(directory / TLS_MARKER_FILE)  # noqa: PTH110 - never raises
 
 
 def set_requires_tls(directory: Path, *, is_required: bool) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
+from anchor.security.tls_marker import TLS_MARKER_FILE
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
 from anchor.storage import formats, inspection, rocks
 from anchor.storage.directory_lock import DirectoryLock
@@ -61,6 +62,7 @@ BACKUP_LOCATION_FILE = "backup-location"  # see anchor.backup.scheduled.location
 RESTORE_CHECK_DIRECTORY = "restore-check"  # see anchor.backup.continuous.restore_check
 
 _OWN_FILES = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}
+_OWN_FILES.add(TLS_MARKER_FILE)
 
 
 @dataclass(frozen=True, slots=True)

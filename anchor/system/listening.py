@@ -5,17 +5,24 @@ from __future__ import annotations
 import ipaddress
 import socket
 import sys
+from typing import Any
 
 # A Python that was built for old kernels, as that of the standalone file, lacks this name.
 _UNNAMED_OPTIONS = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
 
 
-def listen(host: str, port: int, backlog: int) -> socket.socket:
-    """Return a listening socket; an empty host means all interfaces. Raises OSError."""
+def resolve(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...]]:
+    """Return the family and the socket address that ``listen`` binds. Raises OSError."""
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     # Prefer IPv4, which is what "localhost" means to most clients.
-    family, kind, protocol, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
-    listener = socket.socket(family, kind, protocol)
+    family, *_, address = min(found, key=lambda each: each[0] != socket.AF_INET)
+    return family, address
+
+
+def listen(host: str, port: int, backlog: int) -> socket.socket:
+    """Return a listening socket; an empty host means all interfaces. Raises OSError."""
+    family, address = resolve(host, port)
+    listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:

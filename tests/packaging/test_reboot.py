@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(4800)]  # it may get a third
 
 CLIENTS = "web", "shop-config"
 INSTALL = (
-    "/opt/anchor.pyz install --id node1 --host 0.0.0.0 --advertise host1 "
+    "/opt/anchor.pyz install --id node1 --insecure --host 0.0.0.0 --advertise host1 "
     "--backup-to /mnt/nas/backups --backup-continuous"
 )
 # The export squashes root by default. With nofail, remote-fs.target does not wait for the mount.

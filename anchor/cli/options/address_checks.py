@@ -70,14 +70,3 @@ def listen_warning(bound_host: str, settings: Settings) -> str:
         f"this node advertises {settings.address} but listens on {bound_host}, which other "
         "machines cannot reach; use --host 0.0.0.0, unless a proxy forwards the traffic"
     )
-
-
-def open_access_warning(bound_host: str, settings: Settings) -> str:
-    """Return a warning if other machines can reach the node and authentication is off."""
-    if settings.credentials is not None or is_loopback(bound_host):
-        return ""
-    ports = f"port {settings.http_port} or {settings.port}"
-    return (
-        f"authentication is disabled: anyone who can reach {ports} can read, change and delete "
-        "all data; use --secure to restrict access (anchor.pyz help security)"
-    )

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.cli.options.etcd_flags import etcd_hint
 from anchor.cli.options.options import (
     DASHBOARD_OPTIONS,
+    INSECURE_VARIABLE,
     INTERNAL_VARIABLES,
     NODE_OPTIONS,
     SUBCOMMAND_OPTIONS,
@@ -254,6 +255,8 @@ def read_table(
             problems.append(f"{location}: {_unknown_setting_error(name, value, known)}")
         elif name in decided:
             continue
+        elif option.variable == INSECURE_VARIABLE:  # a file is copied to hosts that should have TLS
+            problems.append(f"{location}: cannot be set in a file; set {INSECURE_VARIABLE}=1")
         elif (text := _toml_text(option, value)) is None:
             problems.append(f"{location}: must be {_TOML_TYPES[option.accepts]}")
         elif text:

@@ -23,7 +23,7 @@ from anchor.conventions.addresses import (
 from anchor.conventions.defaults import S3_SCHEME
 from anchor.conventions.durations import parse_milliseconds
 from anchor.conventions.text import printable
-from anchor.conventions.units import format_duration, format_exact_duration
+from anchor.conventions.units import format_exact_duration
 from anchor.security.names import NAME_RULE, canonical_host, is_valid_name
 
 if TYPE_CHECKING:
@@ -53,14 +53,6 @@ def missing_unit_warning(numbers: range, unit: str, likely_unit: str) -> Callabl
         return f"has no unit and is read as {actual}; write {likely} if you meant that, or {actual}"
 
     return warning_for
-
-
-def long_duration_warning(text: str) -> str:
-    """Warn of any positive number without a unit in a duration that is usually hours or days."""
-    if not text[-1:].isdigit() or not (ms := parse_milliseconds(text, 1)):
-        return ""
-    meaning = format_duration(float(ms) / 1000).replace(".0 ", " ")
-    return f"has no unit and is read as {text}ms ({meaning}); add a unit: ms, s, m, h or d"
 
 
 def quoted_path_warning(text: str) -> str:
@@ -296,6 +288,22 @@ def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str
                 message += f"; did you mean {text}{other}?"
             raise ValueError(message)
         return int(exact)
+
+    return parse
+
+
+def long_duration(low: int) -> Callable[[str], int]:
+    """Return a parser of durations from ``low`` ms to 366 days, of which only 0 needs no unit.
+
+    Other programs take such a number as seconds, and a thousandth of the time would lose data.
+    """
+    parse_with_unit = milliseconds(low, 366 * 86_400_000)
+
+    def parse(text: str) -> int:
+        text = text.strip()
+        if parse_milliseconds(text) is None and parse_milliseconds(text, 1) != 0:
+            raise ValueError("must be a number with a unit, such as 3600s, 90m, 6h or 30d")
+        return parse_with_unit(text)
 
     return parse
 

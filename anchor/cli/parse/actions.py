@@ -49,6 +49,14 @@ class RunCluster:
     warnings: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class CheckNodes:
+    """Check the settings of nodes, and start none."""
+
+    nodes: tuple[Settings, ...]
+    warnings: tuple[str, ...] = ()
+
+
 Variables: TypeAlias = tuple[tuple[str, str], ...]
 """Environment variables to set so that clients find the CA and their credentials."""
 
@@ -135,4 +143,13 @@ class LocalPlan:
     warnings: tuple[str, ...] = ()
 
 
-Plan = Show | UsageErrors | RunNode | RunCluster | RunDashboard | RunSubcommand | LocalPlan
+Plan = (
+    Show
+    | UsageErrors
+    | RunNode
+    | RunCluster
+    | CheckNodes
+    | RunDashboard
+    | RunSubcommand
+    | LocalPlan
+)

@@ -64,7 +64,18 @@ def _common_settings(sources: Sources) -> dict[str, Any]:
         if is_used and sources.is_unset("backup-to") and sources.all_read:
             sources.add_problem(f"{sources.label(name)}: requires --backup-to LOCATION")
     _check_witness_credentials(sources)
+    _check_insecure(sources)
     return {"host": sources.get("host", "127.0.0.1"), **values}
+
+
+def _check_insecure(sources: Sources) -> None:
+    """Reject ``--insecure`` beside TLS. It would open the node if TLS were dropped by mistake."""
+    enabling = [name for name in ("secure", "tls-cert", "cert-file") if sources.get(name)]
+    if enabling and sources.get("insecure"):
+        given = sources.given["insecure"].label.removesuffix(" yes")
+        sources.add_problem(
+            f"{given}: conflicts with {sources.label(enabling[0])}; remove it to use TLS"
+        )
 
 
 def _check_witness_credentials(sources: Sources) -> None:

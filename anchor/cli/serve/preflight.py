@@ -13,8 +13,10 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.options.options import INSECURE_VARIABLE
 from anchor.cli.terminal.errors import StartError
 from anchor.conventions.text import printable
+from anchor.security.tls_marker import requires_tls
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, S3_SCHEME, join_address
 from anchor.system import listening
 
@@ -163,6 +165,39 @@ def load_credentials(settings: Settings) -> Credentials | None:
         raise StartError(str(error)) from None
 
 
+def check_settings(settings: Settings, environ: Mapping[str, str]) -> Credentials | None:
+    """Run the checks that change nothing, and return the node's TLS credentials, if any."""
+    credentials = load_credentials(settings)
+    check_plaintext(settings)
+    check_s3_variables(settings, environ)
+    check_witness_files(settings)
+    return credentials
+
+
+def check_plaintext(settings: Settings) -> None:
+    """Check that a node without TLS exposes nothing, unless it has ``--insecure``.
+
+    Passwords make no difference, because they do not keep another node from joining.
+    """
+    if settings.credentials is not None or settings.is_insecure:
+        return
+    try:
+        _, (address, *_) = listening.resolve(settings.host, settings.port)
+    except OSError as error:
+        raise StartError(_listen_error(settings.bind_address, "--host", error)) from None
+    if requires_tls(settings.directory):
+        subject = f"--dir {printable(str(settings.directory))}: this data has required TLS, and"
+    elif not listening.is_loopback(address):
+        subject = f"--host {settings.host}: other machines can connect, and"
+    else:
+        return
+    raise StartError(
+        f"{subject} without TLS anyone who reaches the ports can read and change all keys. Pass "
+        "--secure DIR (see: anchor.pyz help security), or accept that with --insecure or "
+        f"{INSECURE_VARIABLE}=1."
+    )
+
+
 def check_s3_variables(settings: Settings, environ: Mapping[str, str]) -> None:
     """Check the variables that configure S3. The storage itself may be down, and is not asked."""
     for flag, location in (("--backup-to", settings.backup_to), ("--witness", settings.witness)):
@@ -227,6 +262,7 @@ def check_cluster(plan: RunCluster) -> None:
     """Check the ports and directory of a local cluster, and raise all errors together."""
     errors: list[str] = []
     for node in plan.nodes:
+        check_plaintext(node)
         retry_seconds = wait_for_directory_lock(node.directory)
         for port in (node.port, node.http_port):
             flag = "--port" if port == node.port else "--http-port"

@@ -24,6 +24,7 @@ from anchor.cli.options import address_checks
 from anchor.cli.parse.launch import describe_launch
 from anchor.cli.serve import logs, preflight
 from anchor.cli.terminal.errors import StartError
+from anchor.security.tls_marker import set_requires_tls
 from anchor.settings import DISK_FULL_EXIT_CODE, RESTART_EXIT_CODE, VERSION, split_address
 from anchor.system import gc_tuning, interpreter, line_writer, supervisor
 from anchor.system.sd_notify import ServiceManager
@@ -51,9 +52,7 @@ def run(plan: RunNode) -> NoReturn:
     settings = plan.settings
     manager = ServiceManager(os.environ)
     logs.configure(settings.node_id, settings.log_level, settings.log_format)
-    credentials = preflight.load_credentials(settings)
-    preflight.check_s3_variables(settings, os.environ)
-    preflight.check_witness_files(settings)
+    credentials = preflight.check_settings(settings, os.environ)
     preflight.check_clock()
     preflight.check_directory(settings.directory)
     retry_seconds = preflight.wait_for_directory_lock(settings.directory)
@@ -61,8 +60,6 @@ def run(plan: RunNode) -> NoReturn:
     listener = preflight.listen(settings.host, settings.http_port, "--http-port", retry_seconds)
     if listen_warning := address_checks.listen_warning(listener.getsockname()[0], settings):
         _log.warning("%s", listen_warning)
-    if access_warning := address_checks.open_access_warning(listener.getsockname()[0], settings):
-        _log.warning("%s", access_warning)
     if settings.workers is not None:
         _log.warning("--workers has no effect: one process serves all requests. Remove the option.")
     _log.info(
@@ -216,6 +213,7 @@ def _node_starter(
         prepare = partial(register_topics, settings, credentials, launch)
         try:
             node = open_node(settings, fatal, VERSION, credentials, prepare)
+            _update_tls_marker(settings)
         except DiskFullError as error:
             fatal(str(error), DISK_FULL_EXIT_CODE)
             raise
@@ -231,6 +229,17 @@ def _node_starter(
         return _with_authorization(node.store, settings, credentials)
 
     return start_node
+
+
+def _update_tls_marker(settings: Settings) -> None:
+    """Record whether the data requires TLS. A start that fails earlier must not change that."""
+    from anchor.storage.errors import translate_os
+
+    is_strict = settings.credentials is not None and not settings.is_permissive
+    try:
+        set_requires_tls(settings.directory, is_required=is_strict)
+    except OSError as error:
+        raise translate_os(error, settings.directory) from None
 
 
 def _report_to_systemd(node: Node, manager: ServiceManager) -> None:

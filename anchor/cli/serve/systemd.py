@@ -110,6 +110,12 @@ def state() -> str:
     return _property("ActiveState")
 
 
+def variables() -> dict[str, str]:
+    """Return the one-word variables that the unit and its drop-ins set with ``Environment=``."""
+    pairs = (word.partition("=") for word in _property("Environment").split())
+    return {name: value for name, _, value in pairs}
+
+
 def _property(name: str) -> str:
     return run("systemctl", "show", "--value", f"--property={name}", NAME).strip()
 

@@ -9,6 +9,7 @@ import os
 import re
 from typing import TYPE_CHECKING
 
+from anchor.cli.options.options import INSECURE_VARIABLE
 from anchor.cli.serve.systemd import MOUNTS_TARGET, REPLACE_FILE, is_system_path
 
 if TYPE_CHECKING:
@@ -105,13 +106,14 @@ FIRST_UNPRIVILEGED_PORT = 1024
 """Lower ports require root or CAP_NET_BIND_SERVICE."""
 
 
-def unit(
+def unit(  # noqa: PLR0913 - what differs between units
     command: str,
     writes_to: Sequence[Path] = (),
     ports: Sequence[int] = (),
     *,
     shared: Sequence[Path] = (),
     has_witness: bool = False,
+    is_insecure: bool = False,
 ) -> str:
     """Return the unit file for a command that writes to ``writes_to`` and listens on ``ports``.
 
@@ -125,6 +127,8 @@ def unit(
     in_system = [path for path in shared if is_system_path(path)]
     protection = "full" if has_witness or len(in_system) < len(shared) else "strict"
     more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in (*writes_to, *in_system)]
+    if is_insecure:
+        more.append(f"Environment={INSECURE_VARIABLE}=1\n")
     if shared:
         more.append(_START_MOUNTS_TARGET)
     if capabilities:

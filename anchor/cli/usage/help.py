@@ -34,8 +34,8 @@ anchor: a strongly consistent key-value store on Raft, in one file.
 Try it: three nodes on this machine, with data in ./data; Ctrl-C stops them
   {program} --cluster 3
 
-Run a cluster: start each node like this, with its own ID and address
-  {program} --id node1 --host 0.0.0.0 --advertise host1 \\
+Run a cluster: create certificates with 'secure new', and start each node
+  {program} --id node1 --secure node1 --host 0.0.0.0 --advertise host1 \\
     --bootstrap-expect 3 --peers host1:7001,host2:7001,host3:7001
 
 Use it: any node accepts any request
