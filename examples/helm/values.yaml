@@ -33,9 +33,12 @@ settings: {}
 # Automatically replace a member that lost its volume, as soon as that cannot lose data.
 replaceLost: true
 
-# Enable TLS and require a token or a client certificate. The chart issues the certificates unless
-# you set one of the sources below. The source cannot be changed later.
-secure: false
+# Required. `true` enables TLS and requires a token or a client certificate. With `false`, whoever
+# reaches the client port has full access. To change it for a running release, see `help kubernetes`.
+# secure: true
+
+# The chart issues the certificates unless you set one of these sources. The source cannot be changed
+# later.
 certificates:
   secret: ""                 # a Secret with the files of `anchor.pyz secure new`; see `help kubernetes`
   issuer: {}                 # a cert-manager issuer, such as {kind: ClusterIssuer, name: NAME}

@@ -12,6 +12,7 @@ metadata:
     app.kubernetes.io/instance: anchor
 data:
   template-hash: "a836235d4195b3d1"  # tells the chart's job whether pods will restart
+  security: "strict"  # tells the job whether a change would turn TLS off
   peers: anchor-peers:7001
   bootstrap-expect: "3"
   replace-lost: "true"

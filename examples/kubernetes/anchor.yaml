@@ -1,4 +1,4 @@
-# Three members.
+# Three members without TLS, to which every client has full access. See anchor-secure.yaml.
 # Generated from examples/helm by `python3 -m tests.kubernetes --render examples/kubernetes`.
 ---
 # The settings that depend on the member count. They are kept out of the pod template so that scaling
@@ -11,7 +11,8 @@ metadata:
     app.kubernetes.io/name: anchor
     app.kubernetes.io/instance: anchor
 data:
-  template-hash: "2ac82604d3751856"  # tells the chart's job whether pods will restart
+  template-hash: "d090466b0350be3f"  # tells the chart's job whether pods will restart
+  security: "plaintext"  # tells the job whether a change would turn TLS off
   peers: anchor-peers:7001
   bootstrap-expect: "3"
   replace-lost: "true"
@@ -179,6 +180,7 @@ spec:
             - name: ANCHOR_REPLACE_LOST
               valueFrom: {configMapKeyRef: {name: anchor-members, key: replace-lost}}
             - {name: ANCHOR_REJOIN, value: "true"}  # not a flag, which 0.7.0 would reject
+            - {name: ANCHOR_INSECURE, value: "1"}  # not a flag, which 0.11.0 would reject
           ports:
             - {name: peers, containerPort: 7001}
             - {name: http, containerPort: 8001}

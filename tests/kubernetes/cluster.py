@@ -78,11 +78,13 @@ class Kubernetes:
         return programs.run("kubectl", *words, stdin=stdin, environment=self.environment)
 
     def install(self, *flags: str, chart: Path = CHART, wait: bool = True, **values: Any) -> str:
-        """Install the release ``anchor`` with these values."""
-        return self._release("install", chart, flags, values, wait=wait)
+        """Install the release ``anchor`` with these values, by default without TLS."""
+        return self._release("install", chart, flags, {"secure": False} | values, wait=wait)
 
     def upgrade(self, *flags: str, chart: Path = CHART, wait: bool = True, **values: Any) -> str:
         """Upgrade the release. Without any values, Helm reuses the previous ones."""
+        if values and "--reuse-values" not in flags:
+            values = {"secure": False} | values
         return self._release("upgrade", chart, flags, values, wait=wait)
 
     def _release(

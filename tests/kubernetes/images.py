@@ -1,4 +1,4 @@
-"""The images of this checkout and of a release, and that release's chart.
+"""The images of this checkout and of two releases, and the releases' charts.
 
 An image has the settings of its Dockerfile, but mounts this machine's Python, so it needs no build.
 ``tests/packaging`` tests the built image.
@@ -19,10 +19,12 @@ from typing import NamedTuple
 
 from tests.kubernetes.programs import run
 from tests.kubernetes.rendering import ROOT
-from tests.released.versions import VERSION_0_7, sources_of
+from tests.released.versions import RELEASED, VERSION_0_7, sources_of
 from tests.support.programs.debian import locked
 
 RELEASED_TAG, RELEASED_COMMIT = "0.7.0", VERSION_0_7.commit[:8]
+(VERSION_0_11,) = (each for each in RELEASED if each.version == "0.11.0")
+"""The last release whose nodes served plaintext on any address by default."""
 _PROGRAM = "#!/python/bin/python3 -I\nfrom anchor.__main__ import main\nraise SystemExit(main())\n"
 
 
@@ -45,11 +47,14 @@ def build_images(root: Path) -> dict[str, Image]:
     (root / "python/bin/anchor").write_text(_PROGRAM)
     (root / "python/bin/anchor").chmod(0o755)
     new = _image(root, ROOT, ROOT / "examples")
-    released = _image(root, sources_of(RELEASED_COMMIT), released_chart().parent)
+    released = {
+        f"anchor:{each}": _image(root, sources_of(each.commit), released_chart(each.commit).parent)
+        for each in (VERSION_0_7, VERSION_0_11)
+    }
     return {
         "anchor:latest": new,
         "anchor:new": new,
-        f"anchor:{RELEASED_TAG}": released,
+        **released,
         "registry.example.com/anchor:VERSION": new,
         "registry.example.com/shop:VERSION": _application(new),
     }

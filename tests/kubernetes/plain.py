@@ -35,7 +35,11 @@ SECURE: dict[str, object] = {"secure": True, "certificates": {"secret": "anchor-
 # For each file: its header comment, its chart values and its templates. The alert rules are left
 # out, so that changing one does not require regenerating these files.
 FILES: dict[str, tuple[str, dict[str, object], tuple[str, ...]]] = {
-    "anchor.yaml": ("Three members.", BACKUPS, MEMBERS),
+    "anchor.yaml": (
+        "Three members without TLS, to which every client has full access. See anchor-secure.yaml.",
+        BACKUPS,
+        MEMBERS,
+    ),
     "anchor-secure.yaml": (
         "Three members with TLS. `anchor.pyz help kubernetes` explains how to create the Secret.",
         SECURE | BACKUPS,

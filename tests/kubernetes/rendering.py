@@ -35,7 +35,11 @@ def render(**values: object) -> list[Manifest]:
 
 
 def release(values: Mapping[str, object], name: str = NAME, namespace: str = NAMESPACE) -> Release:
-    """Render one release, or raise CommandError. ``helm template`` would omit the notes."""
+    """Render one release, or raise CommandError. ``helm template`` would omit the notes.
+
+    Unless the values have ``secure``, it is false.
+    """
+    values = {"secure": False, **values}
     flags = "--dry-run=client", "--values=-", "--output=json", f"--namespace={namespace}"
     command = helm(), "install", name, CHART, *flags
     environment = {"KUBECONFIG": os.devnull, "GOGC": "off"}

@@ -23,7 +23,7 @@ from anchor.cli.usage import manual
 from tests.kubernetes import plain
 from tests.kubernetes.cluster import CommandError, Kubernetes
 from tests.kubernetes.programs import helm, run
-from tests.kubernetes.rendering import CHART, ROOT, Manifest, Release, releases
+from tests.kubernetes.rendering import CHART, ROOT, Manifest, Release, releases, render
 from tests.kubernetes.rendering import render_errors as refused
 from tests.kubernetes.validation import pod_of, reference_errors, title
 
@@ -32,10 +32,12 @@ CERT_MANAGER: dict[str, object] = {"secure": True, "certificates": {"issuer": {"
 AWKWARD = """echo "it's so": '#1 {{ x }}\\' $(POD_NAME) <&>"""
 RECIPIENT = str(pyrage.x25519.Identity.generate().to_public())
 CASES: dict[str, dict[str, object]] = {
-    "as it comes": {},
+    "plain": {},
     **{f"{count} members": {"replicas": count} for count in (1, 2, 4, 5, 9)},
     "replicasBefore": {"replicasBefore": 5},
     "secure": {"secure": True},
+    "permissive": {"secure": True, "settings": {"secure-mode": "permissive"}},
+    "no longer permissive": {"settings": {"secure-mode": "permissive"}},
     "secure new": NEW,
     "tls": {"secure": True, "certificates": {"tlsSecret": "own", "adminSecret": "other"}},
     "cert-manager": CERT_MANAGER,
@@ -390,7 +392,7 @@ def test_a_copy_of_the_chart_has_no_dangling_link(tmp_path: Path) -> None:
     assert [path for path in copy.rglob("*") if not path.exists()] == []
 
 
-@pytest.mark.parametrize(("case", "scheme"), [("as it comes", "HTTP"), ("secure new", "HTTPS")])
+@pytest.mark.parametrize(("case", "scheme"), [("plain", "HTTP"), ("secure new", "HTTPS")])
 def test_liveness_uses_livez_and_readiness_uses_readyz(
     rendered: dict[str, Release], case: str, scheme: str
 ) -> None:
@@ -405,7 +407,7 @@ def test_liveness_uses_livez_and_readiness_uses_readyz(
 def test_the_disruption_budget_allows_one_eviction_and_volumes_are_retained(
     rendered: dict[str, Release],
 ) -> None:
-    manifests = rendered["as it comes"].manifests
+    manifests = rendered["plain"].manifests
     budget, members = one(manifests, "PodDisruptionBudget"), one(manifests, "StatefulSet")["spec"]
     assert budget["spec"]["maxUnavailable"] == 1
     assert budget["spec"]["selector"] == members["selector"]
@@ -435,8 +437,7 @@ def test_only_members_reach_the_peer_port(rendered: dict[str, Release]) -> None:
 def test_scaling_changes_only_the_replica_count(rendered: dict[str, Release]) -> None:
     """Scaling neither recreates pods nor touches immutable fields."""
     three, five = (
-        one(rendered[case].manifests, "StatefulSet")["spec"]
-        for case in ("as it comes", "5 members")
+        one(rendered[case].manifests, "StatefulSet")["spec"] for case in ("plain", "5 members")
     )
     assert (three.pop("replicas"), five.pop("replicas")) == (3, 5)
     assert three == five
@@ -454,7 +455,8 @@ def test_the_job_learns_whether_the_pods_restart(rendered: dict[str, Release]) -
 
 def templated_jobs(*flags: str) -> list[Any]:
     """Return the jobs that ``helm template`` prints with these flags."""
-    manifests = yaml.safe_load_all(run(helm(), "template", "anchor", CHART, *flags))
+    text = run(helm(), "template", "anchor", CHART, "--set=secure=false", *flags)
+    manifests = yaml.safe_load_all(text)
     return [each for each in manifests if each["kind"] == "Job"]
 
 
@@ -487,7 +489,7 @@ def test_argo_cd_runs_no_hook_after_a_sync(rendered: dict[str, Release]) -> None
 
 
 def test_replicas_before_is_ignored(rendered: dict[str, Release]) -> None:
-    assert rendered["replicasBefore"].texts == rendered["as it comes"].texts
+    assert rendered["replicasBefore"].texts == rendered["plain"].texts
 
 
 @pytest.mark.parametrize(
@@ -495,12 +497,14 @@ def test_replicas_before_is_ignored(rendered: dict[str, Release]) -> None:
     [
         ("1 members", "if its volume is lost, so is the data"),
         ("2 members", "both are needed to write"),
-        ("as it comes", "3 members survive the loss of 1."),
+        ("plain", "3 members survive the loss of 1."),
         ("4 members", "4 members survive the loss of 1, as 3 would. 5 survive 2."),
         ("witness in S3", "2 members and the witness survive the loss of 1."),
         ("witness, secure", "witness status --endpoints https://localhost:8001 --ca ca.crt"),
         ("witness on a volume", "The witness has no vote"),
         ("9 members", "9 members survive the loss of 4."),
+        ("plain", "whoever reaches it has full access"),
+        ("permissive", "--set settings.secure-mode=strict"),
         ("monitored, secure", "create secret generic anchor-monitoring"),
         ("monitored, secure", "--read instance-states/services/ --read rollouts/"),
     ],
@@ -512,6 +516,34 @@ def test_the_notes_state_fault_tolerance_and_next_steps(
 
 
 # --------------------------------------------------------------------- security
+
+
+@pytest.mark.parametrize("flags", [(), ("--set=replicas=5",)])
+def test_secure_has_no_default(flags: tuple[str, ...]) -> None:
+    with pytest.raises(CommandError, match=r"secure: is required; .*secure=true.*secure=false"):
+        run(helm(), "template", "anchor", CHART, *flags)
+
+
+def test_only_nodes_without_tls_are_insecure(rendered: dict[str, Release]) -> None:
+    """They get the variable, because an image of 0.11.0 would reject the flag."""
+    for case, release in rendered.items():
+        pod = one(release.manifests, "StatefulSet")["spec"]["template"]["spec"]
+        (node,) = pod["containers"]
+        is_insecure = {"name": "ANCHOR_INSECURE", "value": "1"} in node["env"]
+        assert is_insecure != CASES[case].get("secure", False), case
+        assert "--insecure" not in node["args"]
+
+
+def test_only_a_job_without_tls_checks_the_deployed_security(rendered: dict[str, Release]) -> None:
+    def deployed_security(deployed: str, target: str) -> str | None:
+        stored = one(rendered[deployed].manifests, "ConfigMap", "anchor-members")["data"]
+        (container,) = members_job(rendered[target])["spec"]["template"]["spec"]["containers"]
+        sources = {each["name"]: each["valueFrom"]["configMapKeyRef"] for each in container["env"]}
+        return stored.get(sources.get("CURRENT_SECURITY", {}).get("key"))
+
+    assert deployed_security("secure", "plain") == "strict"
+    assert deployed_security("permissive", "plain") == "permissive"
+    assert deployed_security("secure", "permissive") is None
 
 
 def test_nodes_get_no_admin_token_and_jobs_get_no_node_key(rendered: dict[str, Release]) -> None:
@@ -577,8 +609,11 @@ def test_alerts_and_dashboard_match_the_examples(rendered: dict[str, Release]) -
 INVALID_VALUES: dict[str, dict[str, object]] = {
     "at '/replicas': minimum: got 0, want 1": {"replicas": 0},
     "at '/replicas': maximum: got 10, want 9": {"replicas": 10},
+    "at '/secure': got null": {"secure": None},
     "additional properties 'replica' not allowed": {"replica": 3},
     "settings.id: the chart sets --id itself": {"settings": {"id": "x"}},
+    "the chart sets --insecure itself": {"settings": {"insecure": True}},
+    "secure-mode=strict: requires secure=true": {"settings": {"secure-mode": "strict"}},
     "set witness.location instead": {"settings": {"witness": "s3://bucket/a"}},
     "at '/witness/location'": {"witness": {"location": "bucket/a"}},
     "a directory needs witness.volume": {"witness": {"location": "/data/witness"}},
@@ -597,6 +632,35 @@ def test_invalid_values_are_rejected_with_the_reason() -> None:
         INVALID_VALUES, refused(list(INVALID_VALUES.values())), strict=True
     ):
         assert expected in message
+
+
+NEED_A_UNIT = ("backup-every", "backup-verify-every", "history", "remove-dead-after")
+
+
+@pytest.mark.parametrize("name", NEED_A_UNIT)
+def test_a_duration_without_a_unit_is_rejected_in_every_spelling(name: str) -> None:
+    values = 3600, 3600.5, 31_622_400_000, "3600", "03600.", " 3600\n", "'3600'", [3600]
+    settings = [{name: value} for value in values] + [{f"{name}=3600": True}]
+    for message in refused([{"settings": each} for each in settings]):
+        assert re.search(rf"settings\.{name}=[\d.]+: needs a unit", message)
+    with pytest.raises(CommandError, match="needs a unit, such as 3600s"):  # this gives an integer
+        templated_jobs(f"--set=settings.{name}=3600")
+
+
+def test_durations_with_a_unit_zero_and_milliseconds_of_etcd_reach_the_node() -> None:
+    durations = {
+        "backup-every": "1h30m",
+        "backup-verify-every": 0,
+        "history": "3600 s",
+        "remove-dead-after": "3600000ms",
+        "election-timeout": 1500,
+    }
+    manifests = render(settings={"backup-to": "/data", "backup-continuous": True} | durations)
+    (node,) = one(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"]
+    settings = command(manifests, node).settings
+    assert (settings.backup_every_ms, settings.backup_verify_every_ms) == (5_400_000, 0)
+    assert settings.history_ms == settings.remove_dead_after_ms == 3_600_000
+    assert settings.election_timeout_ms == 1500
 
 
 def test_the_plain_manifests_are_up_to_date() -> None:

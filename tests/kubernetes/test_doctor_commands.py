@@ -56,7 +56,8 @@ def test_every_form_of_command_reaches_the_node(kubernetes: Kubernetes) -> None:
     assert (spec["replicas"], container["image"]) == (3, "anchor:1.10")
     variables = {"POD_NAME": "anchor-0", "POD_NAMESPACE": "default"}
     arguments = [expand(word, variables) for word in container["args"]]
-    plan = parse_command_line(arguments, {}, "anchor")
+    environ = {each["name"]: each["value"] for each in container["env"] if "value" in each}
+    plan = parse_command_line(arguments, environ, "anchor")
     assert isinstance(plan, RunNode)
     settings = cast("Manifest", describe_launch(plan, "anchor", {})["settings"])
     assert {name: settings[name] for name in changes} == changes

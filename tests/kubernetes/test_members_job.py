@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,16 +24,28 @@ class Cluster:
     omitted: str = ""  # by `recover`
     witness: dict[str, Any] | None = None
     has_leader: bool = True
+    strict: str = ""  # these reject plaintext
     changes: dict[int, dict[str, Any]] = field(default_factory=dict)  # of these fields, by second
     now: int = 0
 
     def upgrade(self, count: int, order: str | None = "highest-first") -> None:
-        """Run the job. An import would leave bytecode in the chart."""
+        """Run the job."""
+        job, current = self._job(), sum(map(str.isdigit, self.voters + self.omitted))
+        job.converge(job.Release("a", "peers", count, current, order))
+
+    def roll_back_to_plaintext(self, count: int, deployed_security: str) -> None:
+        """Run the job of a revision with ``secure=false``."""
+        job = self._job()
+        environ = {"CURRENT_COUNT": str(len(self.voters)), "CURRENT_SECURITY": deployed_security}
+        vars(job).update(os=SimpleNamespace(environ=environ), signal=Mock())
+        job.main("a", "peers", str(count))
+
+    def _job(self) -> ModuleType:
+        """Load the job. An import would leave bytecode in the chart."""
         job = ModuleType("members")
         exec((CHART / "files/members.py").read_text(), vars(job))  # noqa: S102
         vars(job).update(send=self.send, time=self)
-        current = sum(map(str.isdigit, self.voters + self.omitted))
-        job.converge(job.Release("a", "peers", count, current, order))
+        return job
 
     def monotonic(self) -> int:
         return self.now
@@ -45,6 +58,8 @@ class Cluster:
         pod = host.partition(".")[0][-1]
         if pod in self.down or pod not in self.voters + self.omitted:
             raise ConnectionRefusedError
+        if pod in self.strict:
+            return 400, b"this port requires TLS"
         if path == "/readyz":
             return (200 if pod in self.voters and self.has_leader else 503), b""
         if path == "/join":
@@ -138,3 +153,16 @@ def test_a_scale_down_to_only_omitted_pods_removes_no_voter() -> None:
     with pytest.raises(SystemExit, match="Cannot remove a-1, a-2"):
         cluster.upgrade(1, order=None)
     assert cluster.voters == "12"
+
+
+@pytest.mark.parametrize("cluster", [Cluster(strict="012"), Cluster(down="012")])
+def test_a_strict_release_is_not_rolled_back_to_plaintext(cluster: Cluster) -> None:
+    with pytest.raises(SystemExit, match=r"anyone could read.*secure-mode=permissive"):
+        cluster.roll_back_to_plaintext(3, "strict")
+
+
+@pytest.mark.parametrize(("deployed", "strict"), [("permissive", ""), ("strict", "2")])
+def test_a_release_that_still_accepts_plaintext_is_rolled_back(deployed: str, strict: str) -> None:
+    cluster = Cluster(strict=strict)
+    cluster.roll_back_to_plaintext(2, deployed)
+    assert cluster.voters == "01"

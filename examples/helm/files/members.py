@@ -4,11 +4,14 @@ A job runs ``members.py NAME DOMAIN COUNT`` before and after each upgrade and ro
 adds ``ORDER TEMPLATE``: whether Kubernetes replaces pods ``highest-first`` or ``broken-first``, and
 a hash of the pod template. ``CURRENT_COUNT`` and ``CURRENT_TEMPLATE`` describe what is deployed.
 Both are unset before the first install, and the latter also under charts up to 0.9.0.
+If the change is to ``secure=false``, ``CURRENT_SECURITY`` has the deployed mode.
 
 * The first run removes members while their pods can still vote. A cluster that does not work
   blocks no change that leaves a pod for each voter, because that may be its repair.
 * It refuses an upgrade whose rolling restart would take the quorum from a cluster that has a
   leader. It allows the restart of a rollback, which is the usual repair of a stuck upgrade.
+* It refuses to turn off the TLS of a strict cluster. The templates check that too, but a rollback
+  renders none, and Argo CD renders them without access to the cluster.
 * Pods join when they start (``--rejoin``), because ``--wait`` starts the second run only once all
   are ready, and Argo CD omits it. The job adds removed pods that kept running, and those of 0.7.0.
 * A pod that joined just before its deletion could take the quorum with it. Both runs therefore
@@ -51,6 +54,10 @@ RESTART_ADVICE = (
     "No pod was restarted. Repeat the change once all members are ready. If it is their repair, "
     "see 'Repairing a pod with an upgrade' in `anchor help reference-kubernetes`."
 )
+OPENING_ADVICE = (
+    "No pod was changed. To turn TLS off, first upgrade with "
+    "secure=true,settings.secure-mode=permissive."
+)
 
 
 class UnfinishedError(Exception):
@@ -89,7 +96,7 @@ class Release:
         Raises UnfinishedError.
         """
         while True:
-            statuses = self._statuses()
+            statuses = self.statuses()
             removed = {pod for pod, status in statuses.items() if status["role"] == "removed"}
             active = {pod: statuses[pod] for pod in statuses.keys() - removed}
             self.leaving |= active.keys() - self._wanted  # after `kubectl scale`
@@ -168,7 +175,7 @@ class Release:
     def _address(self, pod: str) -> str:
         return f"{pod}.{self._domain}:7001"
 
-    def _statuses(self) -> dict[str, Any]:
+    def statuses(self) -> dict[str, Any]:
         """Return the status of each pod that responds."""
         statuses = {}
 
@@ -275,7 +282,11 @@ def main(name: str, domain: str, count: str, order: str | None = None, template:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     if current_count := os.environ.get("CURRENT_COUNT"):
         restarts = template != os.environ.get("CURRENT_TEMPLATE")
-        converge(Release(name, domain, int(count), int(current_count), order if restarts else None))
+        release = Release(name, domain, int(count), int(current_count), order if restarts else None)
+        # If a pod still responds without TLS, the change to strict is stuck and may be undone.
+        if os.environ.get("CURRENT_SECURITY") == "strict" and not release.statuses():
+            sys.exit(f"With secure=false, anyone could read this release's data. {OPENING_ADVICE}")
+        converge(release)
 
 
 if __name__ == "__main__":

@@ -60,6 +60,11 @@ spec:
             - name: CURRENT_TEMPLATE
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}-members, key: template-hash, optional: true}
+            {{- if not .Values.secure }}
+            - name: CURRENT_SECURITY
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-members, key: security, optional: true}
+            {{- end }}
       {{- if .Values.secure }}
           volumeMounts: [{name: client, mountPath: /client, readOnly: true}]
       volumes:

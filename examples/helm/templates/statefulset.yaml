@@ -1,6 +1,6 @@
+{{- include "anchor.checkSecurity" . }}
 {{- $name := include "anchor.name" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.secure }}
-{{- $own := splitList " " "id port http-port dir peers bootstrap-expect advertise replace replace-lost secure tls-cert tls-key tls-ca cert-file key-file trusted-ca-file peer-cert-file peer-key-file peer-trusted-ca-file cluster config tui" }}
 {{- $location := .Values.backupLocation | default dict }}{{/* absent with --reuse-values */}}
 {{- $witness := include "anchor.witness" . | fromJson }}
 {{- $s3 := include "anchor.s3" . | fromJson }}
@@ -59,23 +59,7 @@ spec:
             {{- if $remote.caSecret }}
             - --witness-ca=/witness-ca/ca.crt
             {{- end }}
-            {{- range $flag, $value := merge (dict) .Values.settings (dict "host" "0.0.0.0") }}
-            {{- if eq $flag "witness" }}
-            {{- fail "settings.witness: set witness.location instead" }}
-            {{- else if has $flag $own }}
-            {{- fail (printf "settings.%s: the chart sets --%s itself" $flag $flag) }}
-            {{- end }}
-            {{- if kindIs "slice" $value }}
-            {{- $value = join "," $value }}
-            {{- else if kindIs "float64" $value }}
-            {{- $value = toJson $value }}{{/* otherwise 4294967296 becomes 4.294967296e+09 */}}
-            {{- end }}
-            {{- if not (kindIs "bool" $value) }}
-            - {{ printf "--%s=%v" $flag $value | replace "$(" "$$(" | toJson }}
-            {{- else if $value }}
-            - --{{ $flag }}
-            {{- end }}
-            {{- end }}
+            {{- include "anchor.flags" . | trim | nindent 12 }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -88,6 +72,8 @@ spec:
             - {name: ANCHOR_REJOIN, value: "true"}  # not a flag, which 0.7.0 would reject
             {{- if .Values.secure }}
             - {name: ANCHOR_SECURE, value: /secure}
+            {{- else }}
+            - {name: ANCHOR_INSECURE, value: "1"}  # not a flag, which 0.11.0 would reject
             {{- end }}
             {{- if $s3.caSecret }}
             - {name: AWS_CA_BUNDLE, value: /backup-ca/ca.crt}
