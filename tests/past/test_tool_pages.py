@@ -17,6 +17,12 @@ RESOURCE = """
 variable "size" { default = 1 }
 resource "terraform_data" "shop" { input = var.size }
 """
+SLOW_RESOURCE = """
+resource "terraform_data" "slow" {
+  depends_on = [terraform_data.shop]
+  provisioner "local-exec" { command = "touch started; sleep 600" }
+}
+"""
 OWN_LOCKS = """
     lock_address   = "https://127.0.0.1:8001/kv/terraform/own-lock"
     lock_method    = "PUT"
@@ -47,17 +53,22 @@ def test_tools(tools, page, shell, admin):
     check_opentofu(page, shell, admin)
     check_ansible(page, shell, admin)
 
+    admin.put("shop/version", "1.10")
+    admin.put("shop/commit", "12e456")
     shell.log_in("shop")
     shell.run("mkdir -p etc/shop")
     with page.running("sync shop/", {"systemctl": "echo"}) as output:
         eventually("the program is restarted", lambda: "restart shop" in output())
     settings = yaml.safe_load(shell.read("etc/shop/application.yaml"))
-    assert settings == {"db": {"host": "db1-{{ 1 + 1 }}"}, "pool": 12}
+    texts = {"pool": "12", "version": "1.10", "commit": "12e456"}
+    assert settings == {"db": {"host": "db1-{{ 1 + 1 }}"}, **texts}
+    assert '"12e456"' in shell.read("etc/shop/application.yaml")  # PyYAML needs no quotes there
 
 
 def check_opentofu(page, shell, admin):
     def stored_size():
-        (resource,) = json.loads(admin.get("terraform/shop"))["resources"]
+        resources = json.loads(admin.get("terraform/shop"))["resources"]
+        (resource,) = (each for each in resources if each["name"] == "shop")
         return resource["instances"][0]["attributes"]["input"]["value"]
 
     backend = file_text(page, "backend.tf")
@@ -88,6 +99,16 @@ def check_opentofu(page, shell, admin):
     shell.run("tofu init -reconfigure")
     shell.run(f"{under_lock} tofu state push errored.tfstate")
     assert stored_size() == "3"
+
+    shell.write("slow.tf", SLOW_RESOURCE)
+    shell.run(f"{plan} -var size=4")
+    with ThreadPoolExecutor() as pool:
+        cancelled = pool.submit(shell.run, f"echo $$ > lock.pid; exec {apply}", code=1)
+        eventually("the slow step runs", (shell.directory / "started").exists)
+        shell.run("kill -INT $(cat lock.pid)")
+    assert "Gracefully shutting down" in cancelled.result()
+    assert stored_size() == "4"
+    shell.run("rm slow.tf")
 
     shell.write("large.tfvars", f'size = "{"x" * (1 << 20)}"')
     shell.run(f"{plan} -var-file large.tfvars > /dev/null && {apply} > /dev/null", code=1)
