@@ -1,5 +1,8 @@
-# An image that runs one anchor node: `docker run -p 8001:8001 anchor`. Build it with either of
-# these commands:
+# An image that runs one anchor node. To try it on this machine, without TLS:
+#
+#   docker run -p 127.0.0.1:8001:8001 -e ANCHOR_INSECURE=1 anchor
+#
+# Build it with either of these commands:
 #
 #   python3 build_zipapp.py --standalone && docker build -t anchor examples/docker
 #   docker build -t anchor -f examples/docker/Dockerfile .

@@ -4,15 +4,16 @@
 #   curl -X POST localhost:8001/kv/mykey -d myvalue
 #   curl localhost:8003/kv/mykey
 #
-# Other containers reach the nodes at node1:8001, node2:8001 and node3:8001. For three machines, run
-# one of these services on each, with --advertise and --peers addresses that the others can reach.
+# The nodes have no TLS or authentication, so their ports are published only on loopback. Other
+# containers of this project reach them at node1:8001, node2:8001 and node3:8001. To serve other
+# machines, replace --insecure with --secure (`anchor.pyz help deploy`).
 
 name: anchor
 
 x-node: &node
   image: anchor
   pull_policy: never  # node1 builds the image for all three
-  command: [--bootstrap-expect, "3", --peers, "node1:7001,node2:7001,node3:7001"]
+  command: [--insecure, --bootstrap-expect, "3", --peers, "node1:7001,node2:7001,node3:7001"]
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
@@ -24,7 +25,7 @@ services:
     pull_policy: build
     build: {context: ../.., dockerfile: examples/docker/Dockerfile}
     environment: {ANCHOR_ID: node1, ANCHOR_ADVERTISE: node1}
-    ports: ["127.0.0.1:8001:8001"]  # loopback only, because there is no authentication
+    ports: ["127.0.0.1:8001:8001"]
     volumes: ["node1:/data"]
   node2:
     <<: *node

@@ -29,6 +29,7 @@ for module in pkgutil.walk_packages(anchor.__path__, "anchor."):
     if module.name not in ("anchor.__main__", "anchor.testing.plugin"):  # only pytest loads it
         importlib.import_module(module.name)
 """
+INSECURE = {"ANCHOR_INSECURE": "1"}
 RUN_ONCE = """
 import os, signal
 print(os.environ["ANCHOR_TICK_TIME"], flush=True)
@@ -46,12 +47,12 @@ def root_without_docker() -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_root")
-def test_the_default_command_starts_a_working_node(standalone: Path) -> None:
+def test_the_default_command_starts_a_working_node_if_it_may_be_insecure(standalone: Path) -> None:
     """The container is offline and unprivileged, and can write only to its volume."""
     image = image_of(standalone)
     assert size_bytes(image) < 140_000_000
     assert list(image.root.glob("usr/local/share/licenses/openssl/*"))
-    with RunningContainer(image, *OFFLINE) as container:
+    with RunningContainer(image, *OFFLINE, environment=INSECURE) as container:
 
         def output_of(*command: str) -> str:
             done = container.execute(*command)
@@ -83,6 +84,26 @@ def test_the_default_command_starts_a_working_node(standalone: Path) -> None:
         assert container.stop() == 0
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("_root")
+def test_a_bare_container_explains_how_to_start_and_works_with_tls(
+    standalone: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    image, volumes = image_of(standalone), {"/data": tmp_path / "volume"}
+
+    def start(words: str) -> RunningContainer:
+        return RunningContainer(replace(image, command=words.split()), *OFFLINE, volumes=volumes)
+
+    with start("") as container:
+        assert container.wait() != 0
+    assert "-p 127.0.0.1:8001:8001 -e ANCHOR_INSECURE=1" in capfd.readouterr().err
+    with start("secure new /data/secure --node node1=localhost") as container:
+        assert container.wait() == 0
+    with start("--secure /data/secure/node1 --dir /data/node") as container:
+        eventually("it is healthy", lambda: container.execute(*image.health).returncode == 0)
+        assert container.stop() == 0
+
+
 def anchor(container: RunningContainer, *arguments: str) -> str:
     """Return the output of a subcommand, which runs once the container's node is ready."""
     eventually("it is ready", lambda: container.execute("anchor", "ready").returncode == 0)
@@ -98,6 +119,7 @@ def test_an_archive_is_restored_under_a_read_only_root(standalone: Path, tmp_pat
 
     def start(words: str, **environment: str) -> RunningContainer:
         command = replace(image, command=words.split())
+        environment |= INSECURE
         return RunningContainer(command, *OFFLINE, environment=environment, volumes=volumes)
 
     for directory in (volumes["/data"], volumes["/data"] / "archive"):
@@ -123,7 +145,7 @@ def test_a_volume_from_an_image_that_ignored_the_variables_still_starts(
 ) -> None:
     image, volumes = image_of(standalone), {"/data": tmp_path / "volume"}
     released = replace(image, command=["--id", "node1", "--advertise", "localhost"])
-    named = {"ANCHOR_ID": "mine", "ANCHOR_ADVERTISE": "127.0.0.2"}
+    named = INSECURE | {"ANCHOR_ID": "mine", "ANCHOR_ADVERTISE": "127.0.0.2"}
     with RunningContainer(released, *OFFLINE, environment=named, volumes=volumes) as container:
         anchor(container, "put", "greeting", "hello")
         assert container.stop() == 0
@@ -141,7 +163,7 @@ def test_the_image_can_be_built_after_a_plain_build(tmp_path: Path) -> None:
     (context / "anchor.pyz").write_text("#!/bin/sh\necho an earlier build; exit 1\n")
     fill_context(context, None)
     image = make(context, tmp_path / "root", is_online=True)
-    with RunningContainer(image, *OFFLINE) as container:
+    with RunningContainer(image, *OFFLINE, environment=INSECURE) as container:
         eventually("it is healthy", lambda: container.execute(*image.health).returncode == 0)
 
 

@@ -1,16 +1,22 @@
 """Command lines in the container image, which has defaults for a single node and no shell."""
 
+import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
 from anchor.agent.runner import command
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.parse.node import IMAGE_VARIABLE
+from anchor.cli.usage import manual
 from tests.cli.parse.support import node, plan, usage_errors
 from tests.packaging.dockerfile import steps, variables
 
-DOCKERFILE = Path(__file__).parents[3] / "examples/docker/Dockerfile"
+ROOT = Path(__file__).parents[3]
+DOCKERFILE = ROOT / "examples/docker/Dockerfile"
 IMAGE = variables(dict(steps(DOCKERFILE))["ENV"])
 
 
@@ -58,3 +64,32 @@ def test_only_a_check_command_needs_a_shell(monkeypatch, tmp_path):
         assert "image has no shell" in error
     for check in ("tcp", "http://localhost/"):
         assert isinstance(plan(f"register web localhost:80 --check {check}"), RunSubcommand)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("arguments", [[], ["--log-level=debug"]])
+def test_the_image_starts_no_node_without_tls_by_default(arguments, tmp_path):
+    command = sys.executable, DOCKERFILE.with_name("entrypoint.py"), *arguments
+    environ = IMAGE | {"ANCHOR_DIR": str(tmp_path), "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(
+        command, env=environ, capture_output=True, text=True, timeout=120, check=False
+    )
+    assert done.returncode != 0
+    assert "--secure DIR" in done.stderr
+    assert ("-p 127.0.0.1:8001:8001 -e ANCHOR_INSECURE=1" in done.stderr) == (not arguments)
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("path", [DOCKERFILE, manual.DIRECTORY / "deploy.md"])
+def test_docker_run_without_tls_publishes_only_on_loopback(path):
+    (line,) = re.findall(r"docker run .*", path.read_text())
+    assert re.findall(r"-p (\S+)", line) == ["127.0.0.1:8001:8001"]
+    assert node("", **IMAGE | dict(re.findall(r"-e (\w+)=(\S+)", line))).is_insecure
+
+
+def test_compose_runs_without_tls_and_publishes_only_on_loopback():
+    services = yaml.safe_load(DOCKERFILE.with_name("compose.yaml").read_text())["services"]
+    assert len(services) == 3
+    for service in services.values():
+        assert node(" ".join(service["command"]), **IMAGE | service["environment"]).is_insecure
+        assert [port.partition(":")[0] for port in service["ports"]] == ["127.0.0.1"]
