@@ -1,16 +1,12 @@
 """The directory that ``secure new`` creates: a CA, and one subdirectory to copy to each node.
 
-Only a renewal or a new host name overwrites existing files. Each new directory appears atomically.
+Only a renewal or a new host name overwrites existing files. Every change is atomic and durable.
 """
 
 from __future__ import annotations
 
-import os
-import shutil
-import tempfile
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography import x509
@@ -24,14 +20,16 @@ from anchor.security.certificates import (
     renew_certificate,
 )
 from anchor.security.names import escape_name
+from anchor.security.private_files import Contents, create_directory, replace_files
 from anchor.security.users import hash_token, new_token
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
+    from pathlib import Path
 
 ANY_NODE_DIRECTORY = "any-node"
 
-Contents = dict[str, bytes]
+_GITIGNORE = {".gitignore": b"# Private keys and tokens do not belong in a repository.\n*\n"}
 
 
 class Issued(NamedTuple):
@@ -51,7 +49,7 @@ def create(directory: Path, nodes: Mapping[str, Iterable[str]]) -> list[Path]:
         raise PkiError(f"{directory} already exists; add to it with secure add, or name another")
     ca = CertificateAuthority.new()
     ca_files = {names.CA_FILE: ca.pair.certificate, names.CA_KEY_FILE: ca.pair.key}
-    _create_atomically(directory, ca_files | _new_admin_files())
+    create_directory(directory, _GITIGNORE | ca_files | _new_admin_files())
     return add(directory, nodes).created
 
 
@@ -90,7 +88,7 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
         if subdirectory.exists():
             raise PkiError(f"{subdirectory} already exists; renew it with secure renew {directory}")
     for subdirectory, contents in new_files.items():
-        _create_atomically(subdirectory, contents)
+        create_directory(subdirectory, contents)
     for subdirectory, pair in renewed.items():
         _replace_pair(subdirectory, pair, names.NODE_FILES)
     return Issued(list(new_files), list(renewed))
@@ -135,10 +133,7 @@ def _renewed(ca: CertificateAuthority, old: Path, hosts: Iterable[str] = ()) -> 
 
 
 def _replace_pair(directory: Path, pair: KeyPair, files: tuple[str, str]) -> None:
-    """Write the key first. A node that reloads in between finds a mismatch and tries again."""
-    certificate_name, key_name = files
-    _replace(directory / key_name, pair.key)
-    _replace(directory / certificate_name, pair.certificate)
+    replace_files(directory, dict(zip(files, (pair.certificate, pair.key), strict=True)))
 
 
 def replace_administrator(directory: Path) -> list[Path]:
@@ -150,15 +145,14 @@ def replace_administrator(directory: Path) -> list[Path]:
     subdirectories = [old.parent for old in sorted(directory.glob(f"*/{names.ADMIN_HASH_FILE}"))]
     new_files = _new_admin_files()
     if not directory.exists():
-        _create_atomically(directory, new_files)
+        create_directory(directory, _GITIGNORE | new_files)
         return [directory]
     marker_files = names.ADMIN_HASH_FILE, names.NODE_FILES[0]
     if not (subdirectories or any((directory / name).exists() for name in marker_files)):
         raise PkiError(f"{directory} has no node certificate; use the output of secure new")
-    for name, content in new_files.items():
-        _replace(directory / name, content)
+    replace_files(directory, new_files)
     for subdirectory in subdirectories:
-        _replace(subdirectory / names.ADMIN_HASH_FILE, new_files[names.ADMIN_HASH_FILE])
+        replace_files(subdirectory, {names.ADMIN_HASH_FILE: new_files[names.ADMIN_HASH_FILE]})
     return subdirectories or [directory]
 
 
@@ -204,37 +198,3 @@ def ca_expiry_warning(directory: Path) -> str:
         f"The CA expires on {expires_at:%Y-%m-%d}, and these certificates stop working then.\n"
         "Replace the CA before that date: see anchor.pyz help reference-security."
     )
-
-
-def _create_atomically(directory: Path, contents: Contents) -> None:
-    """Atomically create a directory with these files."""
-    directory.parent.mkdir(parents=True, exist_ok=True)
-    staging = Path(tempfile.mkdtemp(prefix=f".{directory.name}-", dir=directory.parent))
-    try:
-        for name, content in contents.items():
-            _write(staging / name, content)
-        staging.rename(directory)
-    except OSError:
-        shutil.rmtree(staging, ignore_errors=True)
-        raise
-
-
-def _replace(path: Path, content: bytes) -> None:
-    temporary = path.with_name(f".{path.name}.new")
-    temporary.unlink(missing_ok=True)
-    _write(temporary, content)
-    if os.geteuid() == 0:  # a node that runs as another user must still be able to read it
-        with suppress(OSError):
-            previous = path.stat()
-            os.lchown(temporary, previous.st_uid, previous.st_gid)
-    temporary.replace(path)
-
-
-def _write(path: Path, content: bytes) -> None:
-    """Write and fsync a new file. Only certificates are readable by other users."""
-    mode = 0o644 if path.name.strip(".").removesuffix(".new").endswith(".crt") else 0o600
-    file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with os.fdopen(file, "wb") as opened:
-        opened.write(content)
-        opened.flush()
-        os.fsync(file)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+import subprocess
 from hashlib import sha256
 from pathlib import Path
 
@@ -42,7 +43,7 @@ def test_new_creates_the_ca_token_and_node_directories(tmp_path: Path) -> None:
     files = contents(tmp_path / "s")
     node_files = ["admin.hash", "ca.crt", "node.crt", "node.key"]
     assert sorted(files) == sorted(
-        ["admin.hash", "admin.token", "ca.crt", "ca.key"]
+        [".gitignore", "admin.hash", "admin.token", "ca.crt", "ca.key"]
         + [f"{node}/{name}" for node in "ab" for name in node_files]
     )
     token = files["admin.token"].strip()
@@ -52,6 +53,18 @@ def test_new_creates_the_ca_token_and_node_directories(tmp_path: Path) -> None:
     for name in files:
         if not name.endswith(".crt"):
             assert stat.S_IMODE((tmp_path / "s" / name).stat().st_mode) == 0o600
+
+
+def test_git_stages_none_of_the_files(tmp_path: Path) -> None:
+    def git(*words: str) -> bytes:
+        return subprocess.check_output(["git", *words], cwd=tmp_path)
+
+    git("init", "--quiet")
+    (tmp_path / "app.py").touch()
+    for line in "new s --node=a=localhost", "add s --user=bob", "renew s", "admin other":
+        assert run("secure", *line.split(), cwd=tmp_path).returncode == 0
+    git("add", ".")
+    assert git("ls-files") == b"app.py\n"
 
 
 def test_new_and_add_never_overwrite_files(tmp_path: Path) -> None:
@@ -126,7 +139,11 @@ def test_admin_creates_a_token_for_a_cluster_with_an_external_ca(
     created = run("secure", "admin", "admin", cwd=tmp_path)
     assert created.returncode == 0
     assert b"--secure ./admin in addition to\n--tls-cert" in created.stdout
-    assert contents(tmp_path).keys() == {"admin/admin.hash", "admin/admin.token"}
+    assert contents(tmp_path).keys() == {
+        "admin/.gitignore",
+        "admin/admin.hash",
+        "admin/admin.token",
+    }
     assert run("secure", "admin", "admin", cwd=tmp_path).returncode == 0
     assert not list(configuration.iterdir())
     (tmp_path / "other").mkdir()

@@ -29,6 +29,7 @@ from anchor.security.names import (
     linked_directory,
     set_default_directory,
 )
+from anchor.system.fsync import sync_ancestors, sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -166,7 +167,9 @@ def _next_steps(plan: RunSecure, created: Sequence[Path]) -> str:
 def _make_default(directory: Path) -> list[str]:
     with contextlib.suppress(OSError):  # clients then need --ca and --token-file
         previous = linked_directory(os.environ)
-        set_default_directory(directory, os.environ)
+        link = set_default_directory(directory, os.environ)
+        sync_directory(link.parent)
+        sync_ancestors(link.parent)
         lines = ["Your subcommands and Python clients on this machine now use these by default."]
         if previous is not None and _read_ca(previous) != _read_ca(directory):
             ca_path, token = (
