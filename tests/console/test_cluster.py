@@ -163,6 +163,23 @@ def test_a_load_test_runs_only_after_confirmation(tabs, cluster):
     assert json.loads(node.request("GET", "/kv?prefix=anchor-bench")[2])["entries"] == []
 
 
+def test_a_load_test_asks_a_restricted_user_for_a_prefix(tabs, secure_cluster):
+    secure_node = secure_cluster.nodes[0]
+    token = new_token(secure_node, "tester", "scratch/")["token"]
+    assert secure_node.request("POST", "/users/tester", b'{"grant": {"state": true}}')[0] == 200
+    page = tabs.open(secure_node, "cluster", token=token)
+    page.get_by_role("button", name="Run a load test").click()
+    dialog = page.get_by_role("dialog")
+    for prefix, text in ("", "nter a prefix"), ("other/", "no permission"), ("scratch/", "below"):
+        dialog.get_by_label("Prefix").fill(prefix)
+        dialog.get_by_role("button", name="Continue").click()
+        expect(dialog).to_contain_text(text)
+    with page.expect_request("**/bench") as started:
+        dialog.get_by_role("button", name="Run the test").click()
+    assert started.value.post_data_json == {"prefix": "scratch/"}
+    page.get_by_role("button", name="Stop").click()
+
+
 def test_it_shows_when_a_restore_last_succeeded(tabs, tmp_path):
     (location := tmp_path / "archive").mkdir()
     with running_cluster(tmp_path, 1, f"--backup-to={location}", "--backup-continuous") as cluster:

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 NDJSON = "application/x-ndjson"
 ROOM_TIMEOUT_SECONDS = 1.0
 
+_NEEDS_PREFIX = "; give the load test a prefix that no application reads (bench --prefix)"
 _RANGES = {
     "clients": (1, plans.MAX_CLIENTS),
     "value_bytes": (0, plans.MAX_VALUE_BYTES),
@@ -78,7 +79,7 @@ class BenchHandler:
     def _plan(self, fields: dict[str, Any]) -> plans.Plan:
         """Return a plan that the caller may run and the cluster has room for."""
         parameters = _parse_parameters(fields)
-        prefix, may_read = self._choose_prefix(_parse_prefix(fields))
+        prefix, may_read = self._authorize(_parse_prefix(fields))
         plan = plans.Plan(prefix, may_read=may_read, **parameters)
         if len(plan.key(0)) > self._limits.max_key_bytes:
             limit = self._limits.max_key_bytes
@@ -94,26 +95,18 @@ class BenchHandler:
             raise _no_room(plan)
         return plan
 
-    def _choose_prefix(self, parent: bytes | None) -> tuple[bytes, bool]:
-        """Return the test's prefix, and whether the caller may read it as well as write it.
+    def _authorize(self, parent: bytes) -> tuple[bytes, bool]:
+        """Return the test's prefix below ``parent``, and whether the caller may also read it.
 
-        Without ``parent``, it is below a prefix that the caller may write and, if possible, read.
+        The caller's grants never supply a parent: an application would receive the test's keys.
         """
         authorizer = self._store.authorizer
         authorizer.catch_up()  # a permission may have just been granted
+        prefix = plans.unused_prefix(parent)
+        keys = prefix_range(prefix)
+        authorizer.check_writes(keys, reason="" if parent else _NEEDS_PREFIX)
         permissions = authorizer.permissions()
-        parents = [parent or b""]
-        if parent is None and permissions is not None:
-            parents += [start for start, _ in (*permissions.writes, *permissions.reads)]
-
-        def access(prefix: bytes) -> tuple[bool, bool]:
-            keys = prefix_range(prefix)
-            may_write = permissions is not None and permissions.may_write(keys)
-            return may_write, may_write and permissions is not None and permissions.may_read(keys)
-
-        prefix = max(map(plans.unused_prefix, parents), key=access)
-        authorizer.check_writes(prefix_range(prefix))
-        return prefix, access(prefix)[1]
+        return prefix, permissions is not None and permissions.may_read(keys)
 
     def _start(self, plan: plans.Plan) -> Benchmark:
         from anchor.api.admin.bench_target import LocalTarget  # noqa: PLC0415 - rarely needed
@@ -172,13 +165,11 @@ def _parse_parameters(fields: dict[str, Any]) -> dict[str, Any]:
     return parameters
 
 
-def _parse_prefix(fields: dict[str, Any]) -> bytes | None:
+def _parse_prefix(fields: dict[str, Any]) -> bytes:
     encoding = fields.get("prefix_encoding", "utf-8")
     if encoding not in {"utf-8", "base64"}:
         raise bad_request('the field "prefix_encoding" is not utf-8 or base64')
-    text: str | None = fields.get("prefix")
-    if text is None:
-        return None
+    text: str = fields.get("prefix", "")
     try:
         return base64.b64decode(text, validate=True) if encoding == "base64" else text.encode()
     except ValueError:

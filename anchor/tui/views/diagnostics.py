@@ -189,12 +189,10 @@ class BenchPanel(Panel):
         self._progress: Document | None = None  # set by the thread that runs the test
 
     def open(self, prefix: bytes | None) -> None:
-        """Show the plan for a test below a prefix, or wherever the user may write."""
+        """Show the plan for a test below a prefix, or at the top level."""
         if not self.is_running:
             encoded = base64.b64encode(prefix or b"").decode()
-            self._fields = (
-                {} if prefix is None else {"prefix": encoded, "prefix_encoding": "base64"}
-            )
+            self._fields = {"prefix": encoded, "prefix_encoding": "base64"}
             self.reset()
 
     def request(self) -> Callable[[DashboardClient], Document]:

@@ -1,11 +1,13 @@
 // The load test: a confirmation with its plan, then its progress and its histograms.
 
-import { button } from "../../components/controls.js";
-import { dialog } from "../../components/dialog.js";
+import { button, field, input } from "../../components/controls.js";
+import { InputError, dialog } from "../../components/dialog.js";
 import { card, meter, notice, stat } from "../../components/display.js";
 import { ApiError, isAbort, requestJson, streamJson } from "../../lib/api.js";
 import { h, patch } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatMs, plural, sentence } from "../../lib/format.js";
+
+const OWN_PREFIX = "anchor-bench-"; // The node appends a random part.
 
 /** Add the button to the view's actions, and return the element that shows the test. */
 export function loadTest({ user, actions, signal }) {
@@ -27,7 +29,9 @@ export function loadTest({ user, actions, signal }) {
     const test = (running = new AbortController());
     const options = { signal: AbortSignal.any([signal, test.signal]) };
     try {
-      const result = (await isConfirmed(options)) && (await run(options, show));
+      const prefix = mayUseTopLevel ? "" : await askForPrefix(options);
+      const isWanted = prefix !== null && (await isConfirmed(prefix, options));
+      const result = isWanted && (await run(prefix, options, show));
       running = null;
       if (result) show(outcome(result));
     } catch (error) {
@@ -38,26 +42,46 @@ export function loadTest({ user, actions, signal }) {
   }
   const start = button("Run a load test", { icon: "play", onclick });
   const { admin, write } = user.permissions;
-  if (admin || write.some((grant) => "prefix" in grant)) actions.append(start);
+  const prefixes = write.filter((grant) => "prefix" in grant).map(({ prefix }) => prefix);
+  const mayUseTopLevel = admin || prefixes.some((prefix) => OWN_PREFIX.startsWith(prefix));
+  if (admin || prefixes.length) actions.append(start);
   return element;
 }
 
-async function isConfirmed(options) {
-  const { plan } = await requestJson("POST", "/bench", { ...options, json: { dry_run: true } });
+function requestPlan(prefix, options) {
+  return requestJson("POST", "/bench", { ...options, json: { prefix, dry_run: true } });
+}
+
+/** Return a prefix that the node accepts, or null if the user cancels. */
+async function askForPrefix(options) {
+  const prefix = input({ class: "mono", autofocus: true });
+  const hint = "You must be allowed to write there. An application that reads this prefix would " +
+    "receive the test's keys.";
+  const action = () => {
+    if (!prefix.value) throw new InputError("enter a prefix that no application reads");
+    return requestPlan(prefix.value, options);
+  };
+  const [title, body] = ["Where may the load test write?", field("Prefix", prefix, hint)];
+  return (await dialog({ title, body, confirmLabel: "Continue", action })) ? prefix.value : null;
+}
+
+async function isConfirmed(prefix, options) {
+  const { plan } = await requestPlan(prefix, options);
   const phases = plan.may_read ? "write and then read" : "write";
   const body = [
     h("p", `${plural(plan.clients, "client")} inside this node ${phases} for up to `,
-      `${plan.duration_seconds} s each. They write at most ${formatBytes(plan.max_bytes)} below a `,
-      "prefix of their own, and delete their keys afterwards."),
+      `${plan.duration_seconds} s each. They write at most ${formatBytes(plan.max_bytes)} below `,
+      h("code", `${prefix}${OWN_PREFIX}…/`), ", and delete their keys afterwards."),
     notice("warn", "The load is real. It slows other clients, and the writes stay in the history."),
   ];
   return dialog({ title: "Run a load test?", body, confirmLabel: "Run the test" });
 }
 
-async function run(options, show) {
+async function run(prefix, options, show) {
   const headers = { Accept: "application/x-ndjson" };
   show(h("p", "Starting…"), meter(0));
-  for await (const lines of streamJson("POST", "/bench", { ...options, headers, json: {} })) {
+  const request = { ...options, headers, json: { prefix } };
+  for await (const lines of streamJson("POST", "/bench", request)) {
     const line = lines.at(-1);
     if ("cleaned_up" in line) return line;
     if (!line.progress) continue;
