@@ -158,3 +158,13 @@ def test_the_node_screen_shows_when_the_certificate_expires(
         f"certificate {shown}"
         in FakeDashboard(clusters.view_model("node2", HEALTHY)).type("", "f2").text()
     )
+
+
+@pytest.mark.parametrize("days", [None, 100.0])
+def test_the_removal_of_a_member_mentions_its_certificate_only_with_tls(monkeypatch, days):
+    status = clusters.status
+    monkeypatch.setattr(
+        clusters, "status", lambda *given: {**status(*given), "certificate_days_left": days}
+    )
+    text = FakeDashboard().type(":member remove node1", "enter").text()
+    assert ("Its certificate stays valid" in text) is (days is not None)

@@ -25,6 +25,7 @@ from anchor.replica.errors import (
     NodeError,
     RequestTimeout,
 )
+from anchor.system.listening import is_loopback
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -75,7 +76,9 @@ class MemberService:
             except MembershipError as error:
                 if error.code != UNREACHABLE:
                     raise
-                command = _join_command(address, members, is_learner=request.isLearner)
+                command = _join_command(
+                    address, members, self._scheme, is_learner=request.isLearner
+                )
                 text = f"{error}; start the new node, which joins automatically: {command}"
                 raise EtcdError(Code.FAILED_PRECONDITION, text) from None
             messages = self._messages(self._latest_members())
@@ -199,10 +202,15 @@ def _check_unused(address: str, members: Sequence[_MemberView]) -> None:
         raise server_error(Code.FAILED_PRECONDITION, "Peer URLs already exists")
 
 
-def _join_command(address: str, members: Sequence[_MemberView], *, is_learner: bool) -> str:
+def _join_command(
+    address: str, members: Sequence[_MemberView], scheme: str, *, is_learner: bool
+) -> str:
     host, _, port = address.rpartition(":")
+    host = host.strip("[]")
     peers = ",".join(each["address"] for each in members)
-    return (
-        f"anchor.pyz --id NAME --host {host.strip('[]')} --port {port} --peers {peers}"
-        f"{' --learner' if is_learner else ''}"
-    )
+    command = f"anchor.pyz --id NAME --host {host} --port {port} --peers {peers}"
+    if scheme == "https":
+        command += " --secure DIR"
+    elif not is_loopback(host):
+        command += " --insecure"
+    return f"{command} --learner" if is_learner else command

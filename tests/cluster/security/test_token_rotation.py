@@ -298,7 +298,9 @@ def test_the_manuals_rotation_and_replacement_of_a_dead_host(tmp_path):
 
         dead.kill()
         cluster.nodes.remove(dead)
-        run("member", "remove", "node3", "--timeout=30s")
+        removed = processes.run("member", "remove", "node3", "--timeout=30s", **variables)
+        assert (removed.returncode, removed.stdout) == (0, b"OK\n")
+        assert b"the certificate of node3 stays valid" in removed.stderr
         run("secure", "add", str(certificates), "--node=node4=127.0.0.1")
         new = NodeProcess("node4", tuple(free_ports(2)), tmp_path / "node4", [first.address])
         make_secure(new, certificates)

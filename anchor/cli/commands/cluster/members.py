@@ -15,7 +15,7 @@ from anchor.cli.options import value_types
 from anchor.cli.options.options import switch
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.routes import await_lookup, run_all
-from anchor.cli.terminal.errors import fail
+from anchor.cli.terminal.errors import fail, print_error
 from anchor.cli.terminal.output import NO_LEADER, OK, print_ok, table, write, write_json
 from anchor.client import Client, ClientError, internal
 from anchor.conventions.effects import Effect
@@ -92,13 +92,30 @@ def remove(client: Client, plan: RunSubcommand) -> int:
     """Remove a member from the cluster."""
     member_id, known = plan.operands[0], _known_ids(client)
     is_unknown = member_id not in known and member_id not in _vacancies(client)
+    has_certificate = not is_unknown and _uses_tls(client)  # before the endpoint may be removed
     client.remove(member_id)
     write(b"OK\n")
+    if has_certificate:
+        print_error(
+            f"warning: the certificate of {member_id} stays valid, and lets its holder join the "
+            "cluster; erase its key, or rotate the CA if others may have that key "
+            "(anchor.pyz help reference-security)"
+        )
     if known and is_unknown:  # still exits with 0, so that scripts can retry
         effect = Effect.NONE.phrase("removed")
         reason = f"no such member, so {effect}; the members are {', '.join(sorted(known))}"
         return fail(f"member remove {member_id}", reason, OK)
     return OK
+
+
+def _uses_tls(client: Client) -> bool:
+    """Return whether the nodes have certificates, or False if that cannot be fetched quickly."""
+    try:
+        return bool(
+            client.administer("GET", "/whoami", timeout=PROBE_TIMEOUT_SECONDS).get("secure")
+        )
+    except ClientError:
+        return False
 
 
 def _known_ids(client: Client) -> set[str]:
@@ -174,7 +191,8 @@ SUBCOMMANDS = {
     "member remove": Subcommand(
         remove, (1, 1),
         "Fails if too few of the remaining voters are reachable. Removing a node that is no "
-        "longer a member is not an error.",
+        "longer a member is not an error. The node's certificate stays valid until you rotate the "
+        "CA.",
         examples=("anchor.pyz member remove node4",), page="membership",
         check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
     ),
