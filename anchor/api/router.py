@@ -23,7 +23,7 @@ Handler = Callable[..., None]
 """Takes Falcon's request and response, and the parameters of the path by name."""
 
 _METHODS = ("GET", "PUT", "POST", "DELETE", "HEAD")  # in the order of the Allow header
-_USER_IN_QUERY = re.compile(rb"/users/-(/tokens|)\?(.*)")  # No user has the name "-".
+_USER_IN_QUERY = re.compile(rb"/users/-(/tokens|/block|)\?(.*)")  # No user has the name "-".
 
 
 class Route(NamedTuple):

@@ -54,6 +54,7 @@ from anchor.api.admin.users import (
     get_user,
     list_users,
     revoke_token,
+    unblock_user,
 )
 from anchor.api.admin.witness import get_witness, remove_witness, reset_witness, set_witness
 from anchor.api.console import get_file, redirect_to_console
@@ -180,6 +181,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/users/{name}", _ACCOUNTS, partial(get_user, users)),
         Route("POST", "/users/{name}", _ACCOUNTS, partial(change_user, users, limits)),
         Route("DELETE", "/users/{name}", _ACCOUNTS, partial(delete_user, users)),
+        Route("DELETE", "/users/{name}/block", _ACCOUNTS, partial(unblock_user, users)),
         Route("POST", "/users/{name}/tokens", _ACCOUNTS, partial(create_token, users, limits)),
         Route("DELETE", "/tokens/{token_id}", _ACCOUNTS, partial(revoke_token, users)),
         Route("GET", "/issuers", _ACCOUNTS, partial(list_issuers, users)),

@@ -346,12 +346,18 @@ class AccessPolicy:
 
 
 def _jwt_revocation(claims: Claims, accounts: Accounts) -> str:
-    """Return why a verified token can never be valid again, or ""."""
+    """Return why a verified token is expired, blocked or revoked, or ""."""
     if claims.expires <= time.time():
         return (
             f"the token of {claims.user} expired at {_format_time(claims.expires)}; get a new one"
         )
     removed_ms = accounts.removed_ms(claims.user)
+    if accounts.is_blocked(claims.user):
+        return (
+            f"the user {claims.user} was removed at {_format_time(removed_ms // 1000)}, and is "
+            f"blocked until an administrator runs: anchor.pyz user unblock "
+            f"{shlex.quote(claims.user)}"
+        )
     if removed_ms and claims.issued * 1000 < removed_ms:
         return (
             f"the user {claims.user} was removed at {_format_time(removed_ms // 1000)}, which "

@@ -37,7 +37,8 @@ OMITTED = {
     *("PUT /witness", "DELETE /witness", "POST /witness/reset"),
     # These do not depend on the keys, the leases or the history.
     *("POST /syntax", "POST /bench", "authenticate", "user_change_password", "auth_disable"),
-    *("PUT /issuers/{name}", "DELETE /issuers/{name}"),  # They also need TLS.
+    # These also need TLS.
+    *("PUT /issuers/{name}", "DELETE /issuers/{name}", "DELETE /users/{name}/block"),
 }
 """Every other route and RPC must succeed at least once for each seed."""
 

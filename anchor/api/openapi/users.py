@@ -65,6 +65,7 @@ _TOKEN = {
 }
 _USER = content(ref("User"), {"name": "ann", **_GRANTED, "roles": [], "tokens": [_TOKEN]})
 _ROLES = record({}, "The etcd roles, by name.", additionalProperties=ref("Permissions"))
+_BLOCKED = array(text(), "The removed users of issuers, whose JWTs are rejected.")
 _UNKNOWN = {404: problem("`not_found`: it does not exist.")}
 _LAST = {409: problem("`last_administrator`: no administrator would remain.")}
 _LINKS = {
@@ -98,7 +99,11 @@ PATHS = {
             {
                 200: response(
                     "All users, by name.",
-                    content(record({"users": array(ref("User")), "roles?": _ROLES})),
+                    content(
+                        record(
+                            {"users": array(ref("User")), "roles?": _ROLES, "blocked?": _BLOCKED}
+                        )
+                    ),
                 ),
                 **common.CLUSTER_ERRORS,
             },
@@ -114,7 +119,7 @@ PATHS = {
         "post": operation(
             "changeUser",
             "Grant and revoke permissions. This creates the user if necessary. A grant must be "
-            "revoked exactly as it was given.",
+            "revoked exactly as it was given. The field `grant` also unblocks the name.",
             {200: response("The changed user.", _USER), **_LAST}
             | common.BODY_ERRORS
             | common.WRITE_ERRORS,
@@ -127,10 +132,18 @@ PATHS = {
         ),
         "delete": operation(
             "deleteUser",
-            "Delete a user and its tokens.",
+            "Delete a user and its tokens. A name of the form `ISSUER:NAME` is then blocked.",
             {200: done("The user is deleted."), **_UNKNOWN, **_LAST, **common.WRITE_ERRORS},
             (_NAME,),
         ),
+    },
+    "/users/{name}/block": {
+        "delete": operation(
+            "unblockUser",
+            "Unblock a removed user of an issuer. New JWTs get the permissions of their groups.",
+            {200: done("The name is unblocked."), **_UNKNOWN, **common.WRITE_ERRORS},
+            (_NAME,),
+        )
     },
     "/users/{name}/tokens": {
         "post": operation(

@@ -167,6 +167,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/users", "", {}, {*ADMINS}),
     ("GET", "/users/reader", "", {}, {*ADMINS}),
     ("POST", "/users/reader", "{}", {}, {*ADMINS}),
+    ("DELETE", "/users/one/block", "", {}, {*ADMINS}),
     ("DELETE", "/users/one", "", {}, {*ADMINS}),
     ("POST", "/users/new/tokens", "", {}, {*ADMINS}),
     ("DELETE", f"/tokens/{token_id(hash_token(b'one'))}", "", {}, {*ADMINS}),

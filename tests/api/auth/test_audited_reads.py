@@ -42,6 +42,7 @@ OTHER_ROUTES = {
     "/livez/{name}", "/readyz/{name}", "/health", "/version", "/status", "/events", "/cluster",
     "/slow", "/top", "/du", "/bench", "/whoami", "/users", "/users/{name}", "/openapi.json",
     "/users/{name}/tokens", "/tokens/{token_id}", "/ui", "/ui/", "/ui/{path:path}",
+    "/users/{name}/block",
     "/v2/{path:path}", "/v3/{call:path}", "/v3beta/{call:path}", "/txn", "/issuers",
     "/issuers/{name}",
 }  # fmt: skip

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import stat
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from subprocess import CompletedProcess
@@ -10,7 +12,7 @@ from subprocess import CompletedProcess
 import pytest
 
 from tests.api.serving import serving
-from tests.cli.processes import run
+from tests.cli.processes import COMMAND, environment, run
 from tests.security.issuers import FakeIssuer
 from tests.security.pki import create_pki
 
@@ -21,16 +23,27 @@ pytestmark = pytest.mark.system
 def anchor(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[Callable[..., CompletedProcess[bytes]]]:
-    """A function that runs the program, as the administrator unless ``token`` is given."""
+    """A function that runs the program, as the administrator unless ``token`` is given.
+
+    ``script`` is a shell script that runs the program as ``"$@"``.
+    """
     directory = create_pki(tmp_path_factory.mktemp("users") / "s", "node1")
     environ = {"TEST_SECURE": str(directory / "node1"), "TEST_USERS": "", "TEST_ADMIN": "root"}
     with serving(environ) as server:
 
-        def run_as(*arguments: str, token: str = "root") -> CompletedProcess[bytes]:  # noqa: S107
-            return run(
-                *arguments, f"--endpoints=localhost:{server.port}",
-                ANCHOR_CA=str(directory / "ca.crt"), ANCHOR_TOKEN=token,
-            )  # fmt: skip
+        def run_as(
+            *arguments: str,
+            token: str = "root",  # noqa: S107
+            script: str = "",
+        ) -> CompletedProcess[bytes]:
+            words = *arguments, f"--endpoints=localhost:{server.port}"
+            variables = {"ANCHOR_CA": str(directory / "ca.crt"), "ANCHOR_TOKEN": token}
+            if not script:
+                return run(*words, **variables)
+            command = ["sh", "-c", script, "sh", *COMMAND, *words]
+            return subprocess.run(
+                command, env=environment(**variables), capture_output=True, check=False
+            )
 
         yield run_as
 
@@ -96,7 +109,7 @@ def test_compaction_permission_can_be_granted_and_revoked(
     ("command", "flag", "pattern", "intended"),
     [
         ("token new star1", "--read", "app/*", "--read app/"),
-        ("user grant star2", "--write", "*", "--write ''"),
+        ("user grant star2", "--write", "*", "--write-all"),
         ("user grant star3", "--read-key", "a/*/b", "--read a/"),
     ],
 )
@@ -111,13 +124,51 @@ def test_a_wildcard_causes_a_warning_that_names_the_prefix(
 
 
 def test_revoke_accepts_what_show_prints(anchor):
-    anchor("user", "grant", "bo", "--read", "app/,x*,e\x1b", "--write", "", "--write-key", "k")
+    anchor("user", "grant", "bo", "--read", "app/,x*,e\x1b", "--write-all", "--write-key", "k")
     rows = anchor("user", "show", "bo").stdout.decode().splitlines()[1:]
     assert len(rows) == 5
     flags = [f"--{action}={what}" for action, what in (row.split(maxsplit=1) for row in rows)]
     result = anchor("user", "revoke", "bo", *flags)
     assert (result.returncode, result.stderr) == (0, b"")
     assert anchor("user", "show", "bo").stdout == b"MAY  WHAT\n"
+
+
+@pytest.mark.parametrize("command", ["token new", "user grant"])
+@pytest.mark.parametrize("flag", ["--read", "--write", "--read-key", "--write-key"])
+def test_an_empty_item_grants_nothing(anchor, command, flag):
+    for values in [""], ["shop/,"], [",shop/"], ["a/,,b/"], ["shop/", ""]:
+        result = anchor(*command.split(), "nobody", *(f"{flag}={each}" for each in values))
+        assert (result.returncode, result.stdout) == (2, b""), values
+        assert f"use {flag.removesuffix('-key')}-all".encode() in result.stderr
+    assert anchor("user", "show", "nobody").returncode == 3
+
+
+@pytest.mark.parametrize("spelling", [("--read", ""), ("--read-all",)])
+def test_all_keys_are_granted_by_a_switch_and_also_revoked_as_an_empty_prefix(anchor, spelling):
+    anchor("put", "any/key", "v")
+    token = anchor("token", "new", f"all{len(spelling)}", "--read-all").stdout.decode().strip()
+    assert anchor("get", "any/key", token=token).stdout == b"v"
+    assert anchor("put", "any/key", "w", token=token).returncode == 1
+    assert anchor("user", "revoke", f"all{len(spelling)}", *spelling).returncode == 0
+    assert anchor("get", "any/key", token=token).returncode == 1
+
+
+@pytest.mark.parametrize(
+    ("script", "mode"),
+    [
+        ('"$@" > out', 0o600),
+        ('echo old > out; "$@" > out', 0o600),
+        (': > out; chmod 640 out; "$@" > out', 0o640),
+        ('"$@" >> out', 0o644),
+        ('{ echo log; "$@"; } > out', 0o644),
+        ('"$@" | cat > out', 0o644),
+    ],
+)
+def test_a_token_file_becomes_private_but_a_log_does_not(anchor, tmp_path, script, mode):
+    result = anchor("token", "new", "filed", script=f"cd {tmp_path}; umask 022; {script}")
+    assert result.returncode == 0, result.stderr
+    assert "anchor_" in (tmp_path / "out").read_text()
+    assert stat.S_IMODE((tmp_path / "out").stat().st_mode) == mode
 
 
 def test_revoke_prefers_the_literal_prefix_and_says_what_remains(anchor):
@@ -144,6 +195,13 @@ def test_an_issuer_is_added_used_and_removed(anchor, tmp_path):
     anchor("user", "grant", "corp:Ann", "--state")
     assert anchor("user", "remove", "corp:Ann").stderr == b""
     assert b"corp:Ann was removed" in anchor("put", "ops/k", "v", token=ann).stderr
+
+    later = issuer.token(sub="Ann", groups=["ops"], iat=int(time.time()) + 5)
+    assert b"user unblock corp:Ann" in anchor("put", "ops/k", "v", token=later).stderr
+    rows = [line.split() for line in anchor("user", "list").stdout.decode().splitlines()]
+    assert ["corp:Ann", "0", "nothing", "(blocked)"] in rows
+    assert [anchor("user", "unblock", "corp:Ann").returncode for _ in range(2)] == [0, 3]
+    assert anchor("put", "ops/k", "v", token=later).returncode == 0
 
     assert anchor("put", "ops/k", "v", token=bob).returncode == 0
     assert anchor("issuer", "remove", "corp").returncode == 0

@@ -28,6 +28,15 @@ def test_the_issuers_are_listed_if_the_node_has_the_route(site, page):
     expect(page.locator(".access-users")).to_contain_text("corp/admins")
 
 
+def test_a_blocked_name_is_listed_until_it_is_unblocked(site, page):
+    send(site.node, "DELETE", "/users/corp:team%2F%2Fbob")
+    blocked = page.get_by_role("table", name="Blocked")
+    expect(blocked).to_contain_text("corp:team//bob")
+    blocked.get_by_role("button", name="Unblock").click()
+    page.get_by_role("dialog").get_by_role("button", name="Unblock").click()
+    expect(blocked).to_have_count(0)
+
+
 def test_groups_whose_names_differ_only_in_a_slash_are_managed_separately(site, page):
     for name in ("corp/ops", "corp//ops"):
         press(page, "New user")

@@ -30,13 +30,16 @@ def test_without_renewal_the_page_reports_the_expiry_and_leads_to_a_new_token(pa
     assert rejection.inner_text() != first_reason
 
 
-def test_a_removal_closes_the_console_until_the_provider_issues_another_token(site, page):
+def test_a_removal_closes_the_console_until_the_name_is_unblocked(site, page):
     expect(page.locator(".view-keys .card").first).to_be_visible()
     site.run("user remove")
     expect(page.get_by_role("alert")).to_contain_text("corp:ann@example.com was removed at")
     expect(page.get_by_role("navigation")).to_have_count(0)
     page.wait_for_timeout(1000)  # A token's time of issue is rounded down to a second.
     sign_out_and_in(page)
+    expect(page.get_by_role("alert")).to_contain_text("user unblock corp:ann@example.com")
+    assert site.node.request("DELETE", "/users/corp:ann@example.com/block")[0] == 200
+    page.reload()
     expect(page.locator(".view-keys .card").first).to_be_visible()
 
 

@@ -5,7 +5,15 @@ import time
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import editor, press, put, review_and_save, shown_value, start_editing
+from tests.console.keys.store import (
+    editor,
+    press,
+    put,
+    review_and_save,
+    send,
+    shown_value,
+    start_editing,
+)
 from tests.console.people.programs import SIGN_IN
 
 ANN = "ann@example.com"
@@ -25,9 +33,10 @@ def test_a_person_logs_in_edits_a_key_and_loses_access(site, tabs):
     expect(sidebar).to_contain_text(f"corp:{ANN}")
     expect(page.get_by_role("button", name="Log in")).to_have_count(0)
     site.run("user remove")
-    expect(rejection).to_contain_text(f"user corp:{ANN}")  # removed, or missing after a renewal
+    expect(rejection).to_contain_text(f"user unblock corp:{ANN}")
 
-    site.run("user grant corp/ops")  # The next token has the group's permissions.
+    site.run("user grant corp/ops")
+    send(site.node, "DELETE", f"/users/corp:{ANN}/block")  # The next token has the group's grants.
     expect(sidebar).to_contain_text(f"corp:{ANN}")
 
     # The page, its draft and its watch outlast the token with which they began.

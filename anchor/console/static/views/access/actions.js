@@ -128,6 +128,8 @@ export class Actions {
     const revoked = tokens.length ? `, and revokes its ${plural(tokens.length, "token")}` : "";
     const body = [
       h("p", `This removes the user's permissions${revoked}. It cannot be undone.`),
+      name.includes(":") && h("p", "If this is an issuer's user, the name is blocked, so that " +
+        "its groups give it no access either."),
       h("p", "The user's keys remain, except those that expire with its sessions."),
       name === this.#ctx.user.name && notice("warn", "This is you. You will be logged out."),
     ];
@@ -136,6 +138,14 @@ export class Actions {
     if (!(await confirm({ title, body, confirmLabel: "Delete", action }))) return;
     this.#ctx.setParams({ user: "" }, { replace: true });
     this.#done(`Deleted ${name}.`);
+  }
+
+  /** Accept new tokens of an issuer's removed user again. */
+  async unblock(name) {
+    const body = h("p", `${name} can then log in again, with the permissions of their groups.`);
+    const action = () => this.#delete(userPath(name, "/block"));
+    const title = `Unblock ${name}?`;
+    if (await confirm({ title, body, confirmLabel: "Unblock", action })) this.#done("Unblocked.");
   }
 
   #done(message) {
