@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.decryption import PlainTexts, decrypted, publishable
+from anchor.agent.delivery.exposure import exposed_files
 from anchor.agent.delivery.files import explained
 from anchor.agent.delivery.reconciler import Reconciler
 from anchor.agent.delivery.survivor import ContentKeptError
@@ -80,10 +81,23 @@ class FileTarget:
     def change_for(self, keys: Input) -> Callable[[], None] | None:
         content = self._content_for(keys)
         with explained(self._path):
+            self._require_private(content, keys)
             if self.journal.is_confirmed(content):
                 self.journal.confirm(content)  # A file that already held its key goes with it.
                 return None
         return partial(self._apply, content, keys)
+
+    def _require_private(self, content: Content, keys: Input) -> None:
+        """Raise DeliveryError if a world-readable file would get or keep a secret."""
+        destination = self.journal.destination
+        if names := exposed_files(
+            content, keys, self.render, destination.mode, destination.mode_of
+        ):
+            paths = printable(shlex.join(str(self._path / name) for name in names), 1000)
+            raise DeliveryError(
+                f"every user could read a decrypted secret in {paths}, so nothing is written; "
+                "remove that access with chmod o-r, or allow it with --mode 644"
+            )
 
     def revert(self) -> None:
         journal = self.journal

@@ -103,7 +103,7 @@ class Destination:
     def __init__(self, path: Path, mode: int | None, *, is_directory: bool) -> None:
         self.path = path
         self.is_directory = is_directory
-        self._mode = PRIVATE if mode is None else mode
+        self.mode = PRIVATE if mode is None else mode  # of new files
 
     @property
     def real_path(self) -> Path:
@@ -120,7 +120,7 @@ class Destination:
     def files_of(self, content: Content) -> dict[str, File]:
         """Return the files that hold the content."""
         named = content if isinstance(content, dict) else {"": content}
-        return {name: File(data, self._mode) for name, data in named.items()}
+        return {name: File(data, self.mode) for name, data in named.items()}
 
     def read(self, name: str) -> File | None:
         """Return a file, or None if no regular file has that name."""
@@ -128,6 +128,11 @@ class Destination:
         if (status := _status_of(path)) is None:
             return None
         return File(path.read_bytes(), stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
+
+    def mode_of(self, name: str) -> int:
+        """Return a file's present mode, or 0 if no regular file has that name."""
+        status = _status_of(self._path_of(name))
+        return stat.S_IMODE(status.st_mode) if status else 0
 
     def differences(self, files: Mapping[str, File | None]) -> dict[str, File | None]:
         """Return the present state of those files whose content is not as given."""
@@ -173,10 +178,10 @@ class Destination:
         path = directory / self._temporary_name(0)
         try:
             if isinstance(content, bytes):
-                _create(path, File(content, self._mode), self.real_path)
+                _create(path, File(content, self.mode), self.real_path)
             else:
                 path.mkdir(0o700)  # The destination may rely on its directory to be private.
-                write_destination(path, content, self._mode)
+                write_destination(path, content, self.mode)
             yield path
         finally:
             _remove(path)
@@ -204,7 +209,7 @@ class Destination:
         """Create a directory that those can enter who may read the new files."""
         if not path.is_dir():
             path.mkdir(0o700)
-            readers = self._mode & 0o044
+            readers = self.mode & 0o044
             path.chmod(path.stat().st_mode & stat.S_ISGID | 0o700 | readers | readers >> 2)
 
 

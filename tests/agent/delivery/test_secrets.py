@@ -6,6 +6,7 @@ the history with the rollout's records, and the clients' files, temporary files 
 
 import hashlib
 import json
+import subprocess
 from base64 import b64decode
 from contextlib import ExitStack
 
@@ -15,7 +16,7 @@ from anchor.backup.segments import decode_segment, parse_segment_name
 from anchor.client.encryption import encrypt
 from tests.agent.delivery.fleets import Fleet
 from tests.backup.locations.keys import new_identity
-from tests.cli.processes import COMMAND, run
+from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.backups.support import await_archived
 from tests.cluster.processes import running_cluster
 from tests.support.markers import MARKER, files_in, places_with_marker
@@ -84,7 +85,8 @@ def test_the_subcommands_store_and_show_only_ciphertext(site):
     for words in (("get", site.key), ("export", "--prefix", site.prefix, "--format=json")):
         site.run(*words, OWN, delivers=True)
         site.run(*words, "--identity=other", code=1)
-        site.run(*words)
+        site.run(*words, code=1)
+        site.run(*words, "--no-decrypt")
     for words in (("ls",), ("log", "--values"), ("diff", f"--from={since}")):
         site.run(*words, site.prefix, ANCHOR_IDENTITY="own")
     (site.directory / "client.toml").write_text('identity = "own"')
@@ -157,11 +159,35 @@ def editor(command):
 
 def test_a_typed_copy_of_the_ciphertext_is_decrypted(site):
     site.plant()
-    document = site.run("export", "--prefix", site.prefix, "--format=json").stdout
+    document = site.run("export", "--prefix", site.prefix, "--format=json", "--no-decrypt").stdout
     site.run(
         "import", "-", "--prefix=copy/", "--format=json", "--flatten", "--typed", stdin=document
     )
     site.run("sync", "copy/", OWN, "--once", "--typed", "--format=yaml", "--to=-", delivers=True)
+
+
+def test_sync_puts_no_secret_into_a_world_readable_file(site):
+    site.plant()
+    sync, file = ("sync", site.prefix, "--once", OWN), site.directory / "app.json"
+    file.write_text("{}")
+    file.chmod(0o644)
+    error = site.run(*sync, "--to=app.json", "--mode=640", "--check=cp {} copy", code=1).stderr
+    assert (b"chmod o-r" in error, file.read_text()) == (True, "{}")
+
+    def print_into_file(*flags):
+        command = [*COMMAND, *sync, "--to=-", "--format=json", f"--endpoints={site.endpoints[0]}"]
+        with file.open("wb") as output:
+            code = subprocess.call(
+                [*command, *flags], cwd=site.directory, env=environment(), stdout=output
+            )
+        return code, MARKER in file.read_bytes()
+
+    assert print_into_file() == (1, False)
+    assert print_into_file("--mode=644") == (0, True)
+    file.write_text("{}")
+    file.chmod(0o640)
+    site.run(*sync, "--to=app.json")
+    site.delivered = {"app.json"}
 
 
 def test_sync_decrypts_for_each_kind_of_destination(site):

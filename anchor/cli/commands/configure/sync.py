@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import stat
 import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
 
 from anchor.agent.delivery.decryption import decrypted
+from anchor.agent.delivery.exposure import exposed_files
 from anchor.agent.delivery.file_target import FileReconciler, FileTarget
 from anchor.agent.delivery.files import Destination, explained, render
 from anchor.agent.delivery.journal import Journal
@@ -120,8 +122,20 @@ def _preview(
         warn_of_floor(keys, None, reporter.warning)
     if not (keys.keys or keys.may_be_empty or _renders_without_keys(plan)):
         raise NoKeysError("there are no keys; --allow-empty would print the content without any")
-    keys = decrypted(keys, plan.options.get("identity"))
-    write(cast("bytes", _renderer(plan, reporter)(keys)))  # The format is not dir.
+    renderer = _renderer(plan, reporter)
+    content = renderer(decrypted(keys, plan.options.get("identity")))
+    if exposed_files(content, keys, renderer, plan.options.get("mode"), lambda _: _output_mode()):
+        raise DeliveryError(
+            "standard output is a file in which every user could read a decrypted secret; "
+            "name a new file with --to, which makes it private, or allow that with --mode 644"
+        )
+    write(cast("bytes", content))  # The format is not dir.
+
+
+def _output_mode() -> int:
+    """Return the mode of standard output, or 0 unless that is a regular file."""
+    mode = os.fstat(sys.stdout.fileno()).st_mode
+    return mode if stat.S_ISREG(mode) else 0
 
 
 def _renders_without_keys(plan: RunSubcommand) -> bool:
@@ -263,7 +277,9 @@ SUBCOMMANDS = {
             Option("template", "FILE", value_types.directory, OWN,
                    "render this Jinja2 template, which gets 'keys', 'instances', 'services', "
                    "'hostname' and 'env'"),
-            Option("mode", "MODE", _mode, OWN, "the octal mode of a new file (default: 600)"),
+            Option("mode", "MODE", _mode, OWN,
+                   "the octal mode of a new file (default: 600); a secret goes into an existing "
+                   "world-readable file only if this mode is world-readable too"),
             Option("check", "COMMAND", _shell_command, OWN,
                    "a shell command that must accept new content, whose path is {}; without {}, "
                    "it checks the installed content, and the old one is put back if it fails"),
