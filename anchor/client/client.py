@@ -20,7 +20,7 @@ from anchor.client.discovery.blocking import (
 )
 from anchor.client.factories import Factories
 from anchor.client.http.credentials import find_credentials
-from anchor.client.http.endpoints import FROM_ENVIRONMENT, parse_endpoints
+from anchor.client.http.endpoints import FROM_ENVIRONMENT, parse_endpoints, variable_of
 from anchor.client.http.pool import ConnectionPool
 from anchor.client.iterators import History, Items, Ticks, Watch
 from anchor.client.lock import Election, Lock
@@ -137,6 +137,7 @@ class Client(Closing):
             connections=ConnectionPool(partial(connect_async, credentials=credentials)),
             credentials=credentials,
             make_watch=Watch,
+            variable=variable_of(endpoints),
         )
 
     @property

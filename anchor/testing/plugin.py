@@ -4,7 +4,8 @@ Each pytest process, and so each xdist worker, has its own nodes.
 
 An application's ``Client()`` must not reach the real cluster that the user's shell names. So the
 fixtures replace the shell's ``ANCHOR_ENDPOINTS``, but keep a value that the suite has set. pytest
-loads this module before any conftest, so the shell's value is the one at that time.
+loads this module before any conftest, so the shell's value is the one at that time. A client that
+has already taken that value, as in a module's import, cannot write during a test with a fixture.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ _REUSED = pytest.StashKey[dict[int, "ReusedCluster"]]()  # by size
 _ENVIRONMENT = pytest.StashKey[dict[str, str]]()  # before any test or fixture has changed it
 _LENT = pytest.StashKey[list[tuple[str, "Cluster"]]]()  # with the fixture's name
 _REPLACED = pytest.StashKey[dict[str, tuple[str | None, str]]]()  # the old and the new value
+_PROTECTED = pytest.StashKey[
+    set[str]
+]()  # the client's ``protected_variables``, once it is imported
 
+_FIXTURES = {"anchor_endpoints", "anchor_node", "anchor_cluster"}  # The others depend on these.
 _ENDPOINTS = "ANCHOR_ENDPOINTS"
 # The other credentials do no harm to a connection without TLS, and an application may read them.
 _DISTURBING = ("ANCHOR_TOKEN_COMMAND", "ANCHOR_CLIENT_CONFIG")
@@ -37,6 +42,7 @@ _SHELL = {name: os.environ.get(name) for name in (_ENDPOINTS, *_DISTURBING)}
 @pytest.fixture(scope="session")
 def anchor_endpoints(pytestconfig: pytest.Config) -> Iterator[str]:
     """The URL of ``anchor_node`` for the whole session. It is also set as ``ANCHOR_ENDPOINTS``."""
+    _protect_shell(pytestconfig)
     with _failing_briefly():
         url = _reused(pytestconfig, 1).share().nodes[0].url
     _restore_variables(pytestconfig)  # A test may request this fixture after another.
@@ -94,6 +100,7 @@ def _failing_briefly() -> Iterator[None]:
 
 @contextlib.contextmanager
 def _lend(request: pytest.FixtureRequest, size: int) -> Iterator[Cluster]:
+    _protect_shell(request.config)
     with contextlib.ExitStack() as stack:
         with _failing_briefly():
             cluster = stack.enter_context(_reused(request.config, size).lend())
@@ -104,9 +111,21 @@ def _lend(request: pytest.FixtureRequest, size: int) -> Iterator[Cluster]:
         yield cluster
 
 
+def _shell(config: pytest.Config) -> dict[str, str | None]:
+    shell: dict[str, str | None] = getattr(config, "workerinput", {}).get("anchor_shell", _SHELL)
+    return shell
+
+
 def _is_from_shell(config: pytest.Config, name: str) -> bool:
-    shell = getattr(config, "workerinput", {}).get("anchor_shell", _SHELL)
-    return name in os.environ and os.environ[name] == shell[name]
+    return name in os.environ and os.environ[name] == _shell(config)[name]
+
+
+def _protect_shell(config: pytest.Config) -> None:
+    """Until the end of this test, make clients with the shell's endpoints raise on writes."""
+    from anchor.client.http import endpoints  # noqa: PLC0415 - see the module's docstring
+
+    config.stash[_PROTECTED] = endpoints.protected_variables
+    endpoints.protected_variables.add(_shell(config)[_ENDPOINTS] or "")
 
 
 def _variables_for(config: pytest.Config, endpoints: str) -> dict[str, str]:
@@ -136,11 +155,19 @@ def _restore_variables(config: pytest.Config) -> None:
     config.stash[_REPLACED] = {}
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Protect the shell's cluster before any fixture runs, because an earlier one may write."""
+    if _FIXTURES.intersection(getattr(item, "fixturenames", ())):
+        _protect_shell(item.config)
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
     """Restore the variables last, because other fixtures may clean up with them, or reset them."""
     yield
     _restore_variables(item.config)
+    item.config.stash.get(_PROTECTED, set()).clear()
 
 
 @pytest.hookimpl(optionalhook=True)

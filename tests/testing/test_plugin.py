@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from anchor.testing import Node
 from tests.cluster.processes import wait_until_gone
 from tests.testing.support import PYTEST, output_of, processes_of, python, script
 
@@ -63,6 +64,45 @@ def test_the_endpoints_of_a_conftest_stay(tmp_path, options):
         "import os\ndef test_it(anchor_node):\n  assert os.environ['ANCHOR_ENDPOINTS'] == 'own:1'\n"
     )
     output_of(python(tmp_path, *PYTEST, *options, ANCHOR_ENDPOINTS="127.0.0.1:1"))
+
+
+@pytest.mark.parametrize("options", [(), ("-p", "xdist.plugin", "-n1")])
+def test_a_client_from_before_the_fixtures_cannot_write_to_the_shells_cluster(tmp_path, options):
+    (tmp_path / "test_it.py").write_text(Path(__file__).with_name("early_suite.py").read_text())
+    with Node() as shell:
+        shell.client().put("app/kept", "1")
+        output = output_of(python(tmp_path, *PYTEST, *options, ANCHOR_ENDPOINTS=shell.url))
+        assert "9 passed" in output
+        keys = {each.key for each in shell.client().keys().entries}
+        assert keys == {b"app/kept", b"before", b"after", b"on-purpose"}
+
+
+def test_a_client_from_before_the_fixtures_writes_to_the_endpoints_of_a_conftest(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        "from anchor.client import Client\n"
+        "client = Client()\n"
+        "def test_it(anchor_node):\n"
+        "    with client:\n"
+        "        client.put('k', 'v')\n"
+    )
+    with Node() as own:
+        conftest = f"import os\nos.environ['ANCHOR_ENDPOINTS'] = '{own.url}'\n"
+        (tmp_path / "conftest.py").write_text(conftest)
+        output_of(python(tmp_path, *PYTEST, "-p", "xdist.plugin", "-n1", ANCHOR_ENDPOINTS=""))
+        assert own.client().get("k") == b"v"
+
+
+def test_the_default_endpoint_is_protected_if_the_shell_names_none(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        "import pytest\n"
+        "from anchor.client import Client, internal\n"
+        "client = Client(timeout=1)\n"
+        "internal.pool_of(internal.operations_of(client)).disable('a failure must send nothing')\n"
+        "def test_it(anchor_node):\n"
+        "    with pytest.raises(RuntimeError, match='localhost:8001'):\n"
+        "        client.put('k', 'v')\n"
+    )
+    assert "1 passed" in output_of(python(tmp_path, *PYTEST, ANCHOR_ENDPOINTS=""))
 
 
 def test_xdist_workers_have_their_own_nodes(tmp_path):

@@ -13,15 +13,11 @@ import math
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.http.connections import Request
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from anchor.client.http.endpoints import Endpoints
-
-READINESS = Request("GET", "/readyz?exclude=non_learner&exclude=voters")
-"""A node that fails only the excluded checks still serves its clients."""
 
 CHECK_SECONDS = 1.0
 """The timeout for the client's own node."""

@@ -169,6 +169,10 @@ class Request:
         return Request(self.method, self.path, self.body, merged, self.is_streaming)
 
 
+READINESS = Request("GET", "/readyz?exclude=non_learner&exclude=voters")
+"""A node that fails only the excluded checks still serves its clients."""
+
+
 class ReadOnlyRequest(Request):
     """A request that changes nothing despite its method, such as a transaction without writes."""
 

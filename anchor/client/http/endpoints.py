@@ -39,6 +39,12 @@ if TYPE_CHECKING:
 FROM_ENVIRONMENT = "$ANCHOR_ENDPOINTS"
 """A client's default. None stays an error, so that a missing setting selects no other cluster."""
 
+protected_variables: set[str] = set()
+"""Values of ``ANCHOR_ENDPOINTS``, or "" for none, whose clients must not write.
+
+The pytest plugin puts the shell's value here during a test that uses its fixtures.
+"""
+
 _UNVERIFIED_WEIGHT = 3
 """A call starts at an unverified member only once in this many failures of the other endpoints.
 
@@ -68,13 +74,17 @@ class _Failures:
 class Endpoints:
     """The configured and discovered endpoints, each ``[scheme://]host:port[/path]``; thread-safe.
 
-    ``resolve`` adds the scheme to a discovered address.
+    ``resolve`` adds the scheme to a discovered address. ``variable`` is from ``variable_of``.
     """
 
     def __init__(
-        self, configured: tuple[str, ...], resolve: Callable[[str], str] | None = None
+        self,
+        configured: tuple[str, ...],
+        resolve: Callable[[str], str] | None = None,
+        variable: str | None = None,
     ) -> None:
         self.configured = configured
+        self.variable = variable
         self._resolve = resolve
         self.discovered_at = -math.inf  # when members were last discovered
         self.forked()
@@ -235,6 +245,12 @@ class Endpoints:
             for member_id, endpoint in self._advertised.items()
             if member_id not in reached and endpoint not in self.configured
         ]
+
+
+def variable_of(endpoints: object) -> str | None:
+    """Return the value of ``ANCHOR_ENDPOINTS`` if a client's argument is that, or the default."""
+    value = os.environ.get("ANCHOR_ENDPOINTS", "")
+    return value if isinstance(endpoints, str) and endpoints in {FROM_ENVIRONMENT, value} else None
 
 
 def parse_endpoints(endpoints: object) -> tuple[str, ...]:
