@@ -75,6 +75,10 @@ class TokenUnavailable(BadCredentials):
     """The token command has never supplied a token, as when the network is down."""
 
 
+class TokenCommandNotRunnable(BadCredentials):
+    """The shell cannot find or execute the token command, which no outage explains."""
+
+
 class Locked(ClientError):  # noqa: N818 - reads better in an except
     """Another client still held the lock when ``wait`` expired.
 

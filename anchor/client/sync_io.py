@@ -152,7 +152,7 @@ async def connect_async(
             sock.start_tls(context, host)
         return sock
 
-    return Connection(endpoint, *await open_connection(endpoint, credentials, open_transport))
+    return await open_connection(endpoint, credentials, open_transport, Connection, deadline)
 
 
 def as_async_sleep(sleep: Callable[[float], None]) -> Callable[[float], Coroutine[Any, Any, None]]:

@@ -59,7 +59,7 @@ async def connect(
             await sock.start_tls(context, host)
         return sock
 
-    return Connection(endpoint, *await open_connection(endpoint, credentials, open_transport))
+    return await open_connection(endpoint, credentials, open_transport, Connection, deadline)
 
 
 class TimedSocket(BaseSocket):

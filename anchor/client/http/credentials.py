@@ -22,8 +22,8 @@ import ssl
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
-from anchor.client.errors import BadCredentials
-from anchor.client.http.connections import NotSent, connecting
+from anchor.client.errors import BadCredentials, TokenCommandNotRunnable
+from anchor.client.http.connections import READINESS, NotSent, connecting, exchange_error, io_errors
 from anchor.client.http.endpoints import host_and_port
 from anchor.client.http.token_command import shared_command
 from anchor.client.http.token_file import TokenFile, check_token, describe_read_failure
@@ -34,9 +34,11 @@ from anchor.security.tokens import PLAINTEXT_PREFIX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
+    from anchor.client.http.connections import Connection
     from anchor.client.http.token_file import ConnectionToken
 
 S = TypeVar("S")
+C = TypeVar("C", bound="Connection")
 StrPath: TypeAlias = "str | os.PathLike[str]"
 Authorization: TypeAlias = "tuple[dict[str, str], ConnectionToken | None]"
 """The Authorization header, if any, and its token if that comes from a file or a command."""
@@ -214,16 +216,50 @@ async def open_connection(
     endpoint: str,
     credentials: Credentials | None,
     open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],
-) -> tuple[S, dict[str, str], ConnectionToken | None]:
-    """Open a socket, with TLS if the endpoint uses it; return it and its ``Authorization``.
+    make_connection: Callable[[str, S, dict[str, str], ConnectionToken | None], C],
+    deadline: float,
+) -> C:
+    """Open a connection, with TLS if the endpoint uses it. Raises NotSent or BadCredentials.
 
-    Raises NotSent or BadCredentials.
+    A token command that cannot run is a denial, which keeps a program from its cache. So it is
+    raised only if the endpoint is ready. During an outage, the right command would not help either.
     """
+    try:
+        return make_connection(endpoint, *await _open(endpoint, credentials, open_transport))
+    except TokenCommandNotRunnable as error:
+        opened = await _open(endpoint, credentials, open_transport, sends_token=False)
+        if await _is_ready(endpoint, make_connection(endpoint, *opened), deadline):
+            raise
+        raise NotSent(f"{endpoint} is not ready, and {error}") from None
+
+
+async def _is_ready(endpoint: str, connection: Connection, deadline: float) -> bool:
+    """Return whether a node is ready, and close the connection. Raises NotSent."""
+    try:
+        await connection.write_request(READINESS, deadline)
+        response, _ = await connection.read_response(READINESS)
+    except io_errors() as error:
+        failure = exchange_error(endpoint, error)
+        raise NotSent(str(failure), certificate=failure.certificate) from None
+    finally:
+        connection.close()
+    return response.status < 500  # A proxy may demand a token even for this route.
+
+
+async def _open(
+    endpoint: str,
+    credentials: Credentials | None,
+    open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],
+    *,
+    sends_token: bool = True,
+) -> tuple[S, dict[str, str], ConnectionToken | None]:
+    """Return a new socket and its ``Authorization``."""
     with connecting(endpoint):
         if credentials is None or endpoint.startswith("http://"):
             headers, token = credentials.plaintext_authorization() if credentials else ({}, None)
             return await open_transport(None), headers, token
-        context, (headers, token) = credentials.context(), credentials.authorization()
+        context = credentials.context()
+        headers, token = credentials.authorization() if sends_token else ({}, None)
         try:
             return await open_transport(context), headers, token
         except ssl.SSLError as error:

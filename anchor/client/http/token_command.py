@@ -30,7 +30,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.errors import BadCredentials, ClientError, TokenUnavailable
+from anchor.client.errors import (
+    BadCredentials,
+    ClientError,
+    TokenCommandNotRunnable,
+    TokenUnavailable,
+)
 from anchor.client.http.connections import NotResolved
 from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 from anchor.client.http.token_file import ConnectionToken, check_token
@@ -49,6 +54,7 @@ _EXPIRY_MARGIN_SECONDS = 1.0
 _POLL_SECONDS = 0.01
 _MAX_OUTPUT_BYTES = 1 << 16
 _TERMINAL = "/dev/tty"
+_NOT_RUNNABLE = {126: "is not executable", 127: "was not found"}  # POSIX sh, §2.8.2
 
 
 class TokenCommand:
@@ -58,6 +64,7 @@ class TokenCommand:
         self._command = command
         self._token = ""
         self._failure = ""  # of the last run
+        self._is_runnable = True
         self._renew_at = -math.inf  # in Unix time
         self.is_rejected = False  # whether a node has rejected the token, which has no replacement
         self._follows_rejection = False  # whether the token has replaced a rejected one
@@ -91,10 +98,11 @@ class TokenCommand:
             await sleep(_POLL_SECONDS)
 
     def current(self) -> ConnectionToken:
-        """Return the token for a new connection. Raises TokenUnavailable if there never was one."""
+        """Return the token for a new connection. Raises BadCredentials if there never was one."""
         stamp = self.stamp()
         if not self._token:
-            raise TokenUnavailable(self._failure)
+            kind = TokenUnavailable if self._is_runnable else TokenCommandNotRunnable
+            raise kind(self._failure)
         return ConnectionToken(self._token, self, stamp)
 
     def stamp(self) -> tuple[int, ...]:
@@ -123,16 +131,18 @@ class TokenCommand:
 
     def _run(self) -> None:
         token = failure = ""
+        is_runnable = True
         try:
             token = run_command(self._command)
         except BadCredentials as error:
-            failure = str(error)
+            failure, is_runnable = str(error), not isinstance(error, TokenCommandNotRunnable)
         except (OSError, ValueError) as error:
             failure = f"the token command cannot be started: {error}"
         with self._lock:
             if token:
                 self._token, self._renew_at = token, _renewal_time(token)
                 self._follows_rejection, self.is_rejected = self.is_rejected, False
+            self._is_runnable = is_runnable
             self._failure, self._finished_at, self._is_running = failure, clock(), False
 
 
@@ -168,6 +178,11 @@ def run_command(command: str) -> str:
             raise BadCredentials(f"the token command was killed after {limit:g} s") from None
         finally:
             atexit.unregister(kill)
+    if reason := _NOT_RUNNABLE.get(process.returncode):
+        raise TokenCommandNotRunnable(
+            f"the token command failed with exit code {process.returncode}, so its program "
+            f"{reason}; correct the command, or install the program"
+        )
     if process.returncode:
         raise BadCredentials(f"the token command failed with exit code {process.returncode}")
     token = output.decode("ascii", "replace").strip()

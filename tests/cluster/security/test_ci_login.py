@@ -1,10 +1,12 @@
 """The manual's page on CI jobs, with an imitation of GitHub's token endpoint on loopback."""
 
+import asyncio
 import json
 import os
 import re
 import shlex
 import signal
+import ssl
 import subprocess
 import threading
 import time
@@ -15,12 +17,13 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 import yaml
 
-from anchor.client import Client
+from anchor.client import BadCredentials, Client, Unreachable, aio
 from tests.cli.processes import COMMAND, environment
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.past.document import DOCUMENTS, commands_in
 from tests.security.issuers import FakeIssuer
 from tests.security.pki import create_pki
+from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
 from tests.tui.pty_terminal import Terminal
 
@@ -206,6 +209,75 @@ def test_a_configuration_starts_from_its_cache_until_the_token_command_works(sit
         assert config["pool"] == b"10"
         site.write("token", site.read("s/admin.token"))
         eventually("it gets the newest keys", lambda: config["pool"] == b"20")
+
+
+def test_a_mistyped_token_command_is_fatal_except_in_an_outage(site):
+    site.client.put("shop/pool", "10")
+    line = "exec ./anchor.pyz exec shop/ --cache cache {} -- sh -c 'echo pool=$POOL'"
+    site.run(line.format(""), site.admin)
+    site.client.config("shop/", cache=(cache := site.directory / "keys")).close()
+    site.client.put("shop/pool", "20")
+    (closed,) = free_ports(1)
+    endpoints = f"127.0.0.1:{closed},{site.variables['ANCHOR_ENDPOINTS']}"
+    missing = {"ANCHOR_TOKEN_COMMAND": "no-such-login", "ANCHOR_ENDPOINTS": endpoints}
+    not_executable = {"ANCHOR_TOKEN_COMMAND": "./keys.json"}
+    options = {"ca": site.variables["ANCHOR_CA"], "token_command": "no-such-login"}
+
+    def blocking_pool():
+        with Client(endpoints, **options) as client, client.config("shop/", cache=cache) as config:
+            return config["pool"]
+
+    async def asyncio_pool():
+        async with (
+            aio.Client(endpoints, **options) as client,
+            client.config("shop/", cache=cache) as config,
+        ):
+            return config["pool"]
+
+    for flags, user, reason in (
+        ("", missing, "was not found"),
+        ("--consistency stale", not_executable, "is not executable"),
+    ):
+        output = site.run(line.format(flags), user, code=1)
+        assert reason in output
+        assert "pool=" not in output
+    with site.running(line.format("--restart"), missing):
+        eventually("it does not start", lambda: "the command is not running" in site.read("log"))
+        assert "pool=" not in site.read("log")
+    for pool in (blocking_pool, lambda: asyncio.run(asyncio_pool())):
+        with pytest.raises(BadCredentials, match="was not found"):
+            pool()
+
+    site.cluster.kill_all()
+    with site.running(line.format(""), missing) as process:
+        assert blocking_pool() == b"10"
+        assert (process.wait(READY_SECONDS), "pool=10" in site.read("log")) == (0, True)
+
+
+@pytest.mark.parametrize(("status", "error"), [(503, Unreachable), (401, BadCredentials)])
+def test_a_proxy_without_a_ready_node_is_an_outage_for_a_mistyped_command(tmp_path, status, error):
+    class Proxy(BaseHTTPRequestHandler):
+        def do_GET(self):
+            paths.add(self.path.partition("?")[0])
+            self.send_error(status)
+
+    paths, pki = set(), create_pki(tmp_path / "s", "node1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(pki / "node1/node.crt", pki / "node1/node.key")
+    with ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        endpoint = f"localhost:{server.server_port}"
+        options = {"ca": pki / "ca.crt", "token_command": "no-such-login"}
+        try:
+            with (
+                Client(endpoint, patience=1, **options) as client,
+                pytest.raises(error, match="was not found"),
+            ):
+                client.put("k", "v")
+        finally:
+            server.shutdown()
+    assert paths == {"/readyz"}
 
 
 @pytest.mark.extended
