@@ -82,23 +82,25 @@ def check_whole_word(value: bytes) -> None:
     raise ValueError("it is truncated, or other text follows the encrypted word")
 
 
-def unusable_secret_warning(key: bytes, value: bytes) -> str | None:
-    """Return a warning if a value has an encrypted word, or its start, but is not just that."""
-    name = printable(key.decode(errors="replace"), 100)
+def describe_unusable_secret(value: bytes) -> str | None:
+    """Return the problem if a value has an encrypted word, or its start, but is not just that.
+
+    The text continues a sentence whose subject is the value.
+    """
     advice = "give the secret its own key, or encrypt the whole value"
     if value.startswith(_WORD_START):
         try:
             check_whole_word(value)
         except ValueError as error:
-            return f"{name} is not one secret: {error}; if it is part of a longer text, {advice}"
+            return f"is not one secret: {error}; if it is part of a longer text, {advice}"
     elif ENCRYPTED_PREFIX in value:
         return (
-            f"{name} has an encrypted value inside a list or other text, which programs get as "
+            "has an encrypted value inside a list or other text, which programs get as "
             f"ciphertext; {advice}"
         )
     elif UTF_16_PREFIX in value:
         return (
-            f"{name} has an encrypted value in UTF-16, which programs get as ciphertext; save the "
+            "has an encrypted value in UTF-16, which programs get as ciphertext; save the "
             "file as UTF-8 without a byte order mark"
         )
     return None

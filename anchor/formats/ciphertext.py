@@ -71,14 +71,14 @@ class Tool(NamedTuple):
         return f"decrypt it first: {self.command.format(shown)}"
 
 
-# With a pipe as its standard input, ``import --dry-run`` would not show what stays in clear.
+_IMPORT = "anchor.pyz import <({}) --recipients-file FILE --format {} ..."
 TOOLS = (
     Tool("sops", b"ENC[AES256_GCM,", rb"ENC\[AES256_GCM,data:[^,\s]*+,iv:[\w+/=]++,tag:",
-         "anchor.pyz import <(sops decrypt {}) --format FORMAT ..."),
+         _IMPORT.format("sops decrypt {}", "FORMAT")),
     Tool("dotenvx", b"encrypted:B", rb"\bencrypted:B[A-Za-z0-9+/]{128}",
-         "anchor.pyz import <(dotenvx get -f {}) --format json --flatten ..."),
+         _IMPORT.format("dotenvx get -f {}", "json --flatten")),
     Tool("ansible-vault", b"$ANSIBLE_VAULT;", rb"\A\$ANSIBLE_VAULT;1\.",
-         "anchor.pyz import <(ansible-vault view {}) --format yaml --flatten ..."),
+         _IMPORT.format("ansible-vault view {}", "yaml --flatten")),
     Tool("ansible-vault", b"$ANSIBLE_VAULT;", rb"!vault \|\s+\$ANSIBLE_VAULT;1\.",
          "ansible localhost -m debug -a var=NAME -e @{} (for each value)"),
 )  # fmt: skip

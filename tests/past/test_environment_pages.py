@@ -24,4 +24,5 @@ def test_environments(page, shell, admin):
 
     page.run("pyz export", {"staging:8001": "localhost:8001"})
     planned = page.run("pyz import", {"prod:8001": "localhost:8002"})
-    assert "update  prod/shop/db/password\n1 key in one transaction" in planned
+    assert planned.endswith("Nothing to import.")
+    assert "keeping 1 encrypted value (prod/shop/db/password)" in shell.errors

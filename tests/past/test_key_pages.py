@@ -258,9 +258,9 @@ def test_secrets(page, shell, admin, sops_directory):
 def check_readable_diff(page, shell):
     assert page.run("decrypt --file") == "POOL=20\nDB_PASSWORD=db1"
     shell.run("git init -q && git add shop.env")
+    shell.run("git -c user.name=ann -c user.email=ann@example.com commit -qm Add")
     page.run(".gitattributes")
-    page.run("git config")
-    assert shell.run("git --no-pager diff --cached").endswith("+POOL=20\n+DB_PASSWORD=db1")
+    assert page.run("textconv").endswith("+POOL=20\n+DB_PASSWORD=db1")
 
 
 def check_move_from_sops(page, shell):
@@ -272,7 +272,7 @@ def check_move_from_sops(page, shell):
     assert "import <(sops decrypt old.env)" in shell.errors
     page.run("sops decrypt")
     page.run("export billing.env")
-    assert "pool=20\n" in shell.read("billing.env")
+    assert shell.read("billing.env").count("anchor-age-v1:") == 3
     assert shell.run("grep DB_ billing.env | ./anchor.pyz decrypt --identity my.key") == awkward
     again = shell.run("./anchor.pyz import billing.env --prefix billing/ --prune --yes")
     assert again.endswith("Nothing to import.")

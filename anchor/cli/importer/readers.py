@@ -75,6 +75,11 @@ class ImportSource:
     total_bytes: int | None = None
     """The expected total size of the lines, if it differs much from the file size."""
 
+    @property
+    def is_export(self) -> bool:
+        """Whether the file is a copy of a store's keys, unlike a file that a person has written."""
+        return self.is_json_lines or self.unit in {"element", "key"}
+
 
 def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     file: BinaryIO,

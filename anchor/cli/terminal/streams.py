@@ -13,6 +13,7 @@ import codecs
 import io
 import os
 import select
+import stat
 import sys
 from contextlib import contextmanager, redirect_stdout, suppress
 from io import BufferedWriter
@@ -24,6 +25,7 @@ from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from typing import TextIO
 
 STDIO = "-"
 SPOOL_MEMORY_BYTES = 16 << 20
@@ -89,6 +91,13 @@ def is_standard_output(name: str) -> bool:
     with suppress(OSError, ValueError):
         return os.path.samestat(Path(name).stat(), os.fstat(sys.stdout.fileno()))
     return False
+
+
+def file_type(stream: TextIO) -> int | None:
+    """Return the type of an open file, such as ``stat.S_IFREG``, or None if it is unknown."""
+    with suppress(OSError):
+        return stat.S_IFMT(os.fstat(stream.fileno()).st_mode)
+    return None
 
 
 def file_size(file: BinaryIO) -> int | None:

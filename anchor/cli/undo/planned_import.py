@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.cli.options.options import ALLOW_PLAIN_SWITCH
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
-from anchor.cli.undo.coordination import ImportGuard
+from anchor.cli.undo.coordination import ImportGuard, SkippedKeys
 from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import MEMORY_BYTES, Plan
 from anchor.client.entries import Difference, bytes_of
@@ -125,8 +125,7 @@ def import_changes(
         on_read()
         _check_selection(wanted, renaming.old, prunes=prunes)
         if wanted.keys and prefix and "strip-prefix" not in request.options:
-            is_export = content.is_json_lines or content.unit in {"element", "key"}
-            _check_prefix(wanted.keys, prefix, is_export=is_export, prunes=prunes)
+            _check_prefix(wanted.keys, prefix, is_export=content.is_export, prunes=prunes)
         if prefix and "--typed" in request.switches and not prunes:
             _warn_of_other_keys(wanted, client.items(prefix))
         name = printable(request.operands[0], 100)
@@ -135,10 +134,19 @@ def import_changes(
         return write_input(client, request, wanted, title, needs_confirmation=prunes)
 
 
-def write_input(
-    client: Client, request: RunSubcommand, wanted: Input, title: str, *, needs_confirmation: bool
+def write_input(  # noqa: PLR0913 - the parts of a command
+    client: Client,
+    request: RunSubcommand,
+    wanted: Input,
+    title: str,
+    *,
+    needs_confirmation: bool,
+    check_overwrite: Callable[[bytes], None] = lambda _: None,
 ) -> int:
-    """Write the keys that differ, and return the exit code. Raises as ``import_changes`` does."""
+    """Write the keys that differ, and return the exit code. Raises as ``import_changes`` does.
+
+    Before anything is written, ``check_overwrite`` gets each existing key that would change.
+    """
     prefix, prunes = wanted.prefix, "--prune" in request.switches
     includes_all = "--include-coordination" in request.switches
     with Plan(includes_records=includes_all) as plan:
@@ -146,23 +154,27 @@ def write_input(
         entries = client.items(scope)
         guard = ImportGuard(client, wanted.lock_keys)
         unchanged = made_permanent = 0
-        kept_secrets = []
+        kept_secrets = SkippedKeys()
         for key, state, entry in wanted.beside(entries):
             if state is None:
                 if entry is None or not prunes or (key + b"/").startswith(wanted.skipped_paths):
                     continue
                 if _is_spared_secret(entry, wanted, request):
-                    kept_secrets.append(key)
+                    kept_secrets.add(key)
                 else:
                     plan.take_back(Difference(key, None, entry))
             elif _is_current(state, entry):
                 unchanged += 1
+            elif _is_transfer(request) and _replaces_secret(state, entry):
+                kept_secrets.add(key)
             elif not includes_all and guard.protects(key, state.value):
                 plan.skipped_records.add(key)
             else:
+                if entry is not None:
+                    check_overwrite(key)
                 plan.add(key, state.value, entry, state.expiry)
                 made_permanent += bool(entry and entry.expires and not state.expiry)
-        _warn_of_effects(made_permanent, kept_secrets)
+        _warn_of_effects(request, made_permanent, kept_secrets)
         wording = _wording(request, title, unchanged)
         checker = (
             RevertChecker(client, plan, entries.revision, prefix)
@@ -174,24 +186,45 @@ def write_input(
         )
 
 
+def _is_transfer(request: RunSubcommand) -> bool:
+    """Return whether the input comes from another prefix or cluster, which has other secrets."""
+    return bool(request.options.get("strip-prefix"))
+
+
+def _replaces_secret(state: Wanted, entry: Entry | None) -> bool:
+    """Plain text does not count, because ``carry_out`` has a guard for that."""
+    return entry is not None and is_encrypted(entry.value) and is_encrypted(state.value or b"")
+
+
 def _is_spared_secret(entry: Entry, wanted: Input, request: RunSubcommand) -> bool:
     """An input without secrets does not own those of the prefix, which ``put`` may have stored."""
     if not is_encrypted(entry.value) or entry.expires:  # The plan skips expiring keys.
         return False
-    return ALLOW_PLAIN_SWITCH.flag not in request.switches and not wanted.has_secrets
+    if ALLOW_PLAIN_SWITCH.flag in request.switches:
+        return False
+    return _is_transfer(request) or not wanted.has_secrets
 
 
-def _warn_of_effects(made_permanent: int, kept_secrets: list[bytes]) -> None:
+def _warn_of_effects(
+    request: RunSubcommand, made_permanent: int, kept_secrets: SkippedKeys
+) -> None:
     if made_permanent:
         keys = counted(made_permanent, "key")
         print_error(
             f"warning: the input replaces {keys} with a TTL or lease; undo cannot restore that"
         )
-    if kept_secrets:
+    if not kept_secrets.count:
+        return
+    kept = f"{counted(kept_secrets.count, 'encrypted value')} ({kept_secrets.names})"
+    if _is_transfer(request):
+        print_note(
+            f"keeping {kept}, because --strip-prefix leaves the target's secrets as they are; to "
+            "replace one, use put, or delete it before the import"
+        )
+    else:
         print_error(
-            f"warning: --prune keeps {counted(len(kept_secrets), 'encrypted value')}, such as "
-            f"{printable(show_key(kept_secrets[0]), 100)}, because the input has none; to delete "
-            "such keys, use del, or pass --allow-plain"
+            f"warning: --prune keeps {kept}, because the input has none; to delete such keys, use "
+            "del, or pass --allow-plain"
         )
 
 

@@ -62,11 +62,10 @@ def answering(answer, endpoint, *words, **environ):
         os.close(terminal), os.close(child)
 
 
-def test_put_warns_if_the_value_is_missing(anchor, app):
+def test_put_fails_if_the_value_is_missing(anchor, client, app):
     code, out, err = anchor("put", f"{app}a=b")
-    assert (code, out) == (0, "OK\n")
-    assert f"the value is empty; did you mean put {app}a b?" in err
-    assert anchor("put", f"{app}k", "") == anchor("put", f"{app}k", "-") == (0, "OK\n", "")
+    assert (code, out, client.get(f"{app}a=b")) == (1, "", None)
+    assert f"nothing was written; did you mean put {app}a b?" in err
 
 
 @pytest.mark.parametrize("flags", [(), ("--timeout=30s",)])

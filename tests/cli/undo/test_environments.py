@@ -1,4 +1,4 @@
-"""``diff`` of two prefixes, and ``copy``."""
+"""``diff`` of two prefixes, ``copy``, and the import of another environment's export."""
 
 import json
 import re
@@ -107,9 +107,65 @@ def test_copy_writes_the_named_keys_as_one_revision_that_undo_takes_back(
 
 
 def test_copy_without_names_takes_all_keys_and_deletes_none(anchor, client, staging, prod):
-    assert anchor("copy", staging, prod, "--yes").code == 0
+    assert anchor("copy", staging, prod, "--yes", "--all").code == 0
     assert (settings(client, staging), settings(client, prod)) == (STAGING, PROD | STAGING)
     assert anchor("copy", staging, prod).out.endswith("Nothing to copy.\n")
+
+
+def test_an_empty_list_of_names_overwrites_nothing(anchor, client, staging, prod):
+    result = anchor("copy", staging, prod, "--yes")
+    assert (result.code, settings(client, prod)) == (2, PROD)
+    assert f"{prod}pool would be overwritten" in result.err
+    assert "--all" in result.err
+
+
+def test_a_dry_run_and_a_question_need_no_names(anchor, client, staging, prod):
+    for flags in (), ("--yes",):
+        result = anchor("copy", staging, prod, "--dry-run", *flags)
+        assert (result.code, f"update  {prod}pool" in result.out) == (0, True)
+    assert anchor("copy", staging, prod, answer=lambda: b"y\n").code == 0
+    assert settings(client, prod) == PROD | STAGING
+
+
+@pytest.mark.parametrize("before", [{}, {"same": b"1", "legacy": b"1"}])
+def test_creating_keys_needs_no_names(anchor, client, app, staging, before):
+    for name, value in before.items():
+        client.put(f"{app}new/{name}", value)
+    assert anchor("copy", staging, f"{app}new/", "--yes").code == 0
+    assert settings(client, f"{app}new/") == before | STAGING
+
+
+@pytest.fixture
+def transfer(anchor, staging, tmp_path):
+    """Exports staging, and imports it into a prefix."""
+
+    def run(target, *flags):
+        assert anchor("export", tmp_path / "shop.jsonl", "--prefix", staging).code == 0
+        renaming = "--strip-prefix", staging, "--prefix", target
+        return anchor("import", tmp_path / "shop.jsonl", *renaming, *flags)
+
+    return run
+
+
+@pytest.mark.parametrize("flags", [(), ("--prune", "--yes")])
+def test_an_import_from_another_prefix_keeps_the_secrets_of_the_target(
+    client, staging, prod, secret, transfer, flags
+):
+    own = {"password": secret(b"live"), "token": secret(b"only here")}
+    for name, value in own.items():
+        client.put(prod + name, value)
+    client.put(f"{staging}password", secret(b"test"))
+    result = transfer(prod, *flags)
+    assert (result.code, settings(client, prod)) == (0, ({} if flags else PROD) | STAGING | own)
+    assert re.search(f"keeping .*{prod}password", result.err)
+
+
+def test_renaming_a_prefix_takes_its_secrets_along(client, app, staging, secret, transfer):
+    client.put(f"{staging}password", secret(b"test"))
+    for _ in range(2):
+        result = transfer(f"{app}new/")
+        assert (result.code, "keeping" in result.err) == (0, False)
+        assert settings(client, f"{app}new/") == settings(client, staging)
 
 
 def test_copy_writes_only_after_a_confirmation(anchor, client, staging, prod):
@@ -141,7 +197,7 @@ def test_a_change_during_the_question_stops_the_whole_copy(anchor, client, stagi
 
 def test_a_secret_is_copied_only_by_its_own_name(anchor, client, staging, prod, secret):
     client.put(f"{staging}db/password", value := secret(b"staging"))
-    for names in (), ("db/",):
+    for names in ("--all",), ("db/",):
         result = anchor("copy", staging, prod, *names, "--yes")
         assert (result.code, client.get(f"{prod}db/password")) == (0, None)
         assert "skipped 1 encrypted value (db/password)" in result.err
@@ -151,16 +207,16 @@ def test_a_secret_is_copied_only_by_its_own_name(anchor, client, staging, prod, 
 
 def test_plain_text_replaces_a_secret_only_on_request(anchor, client, staging, prod, secret):
     client.put(f"{prod}pool", value := secret(b"10"))
-    assert anchor("copy", staging, prod, "--yes").code == 4
+    assert anchor("copy", staging, prod, "--yes", "--all").code == 4
     assert settings(client, prod) == PROD | {"pool": value}
-    assert anchor("copy", staging, prod, "--yes", "--allow-plain").code == 0
+    assert anchor("copy", staging, prod, "--yes", "--all", "--allow-plain").code == 0
     assert client.get(f"{prod}pool") == b"20"
 
 
 def test_copy_skips_locks_and_other_keys_that_expire(anchor, client, staging, prod):
     client.put(f"{staging}maintenance", "on", ttl=600)
     with client.lock(f"{staging}job"):
-        assert "skipped 2 keys with a TTL" in anchor("copy", staging, prod, "--yes").err
+        assert "skipped 2 keys with a TTL" in anchor("copy", staging, prod, "--yes", "--all").err
     assert settings(client, prod) == PROD | STAGING
 
 
@@ -186,6 +242,7 @@ def test_a_large_copy_says_that_it_is_not_atomic(anchor, client, app):
         (["copy", "", "b/"], "a prefix is empty"),
         (["copy", "a/", "a/"], "the same"),
         (["copy", "a/"], "usage"),
+        (["copy", "a/", "b/", "pool", "--all"], "cannot be combined with names"),
         (["diff", "a/", "b/", "--from", "1h"], "take one prefix"),
         (["diff", "a/"], "--from is required"),
     ],

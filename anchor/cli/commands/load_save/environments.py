@@ -12,6 +12,7 @@ import os
 import sys
 import tempfile
 from dataclasses import replace
+from functools import partial
 from os.path import commonprefix
 from typing import TYPE_CHECKING
 
@@ -21,10 +22,11 @@ from anchor.cli.options.options import (
     DRY_RUN_SWITCH,
     MESSAGE_OPTION,
     YES_SWITCH,
+    switch,
 )
-from anchor.cli.parse.subcommands import Subcommand, check_prefix_pair
+from anchor.cli.parse.subcommands import CommandLine, Subcommand, check_prefix_pair
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
-from anchor.cli.terminal.output import ERROR, NOT_FOUND
+from anchor.cli.terminal.output import ERROR, NOT_FOUND, USAGE
 from anchor.cli.undo.coordination import COORDINATION_SWITCH, SkippedKeys, is_record
 from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError, differences
 from anchor.cli.undo.planned_import import Input, Renaming, write_input
@@ -39,6 +41,12 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client, Difference, Entry
+
+_ALL_SWITCH = switch("all", "with --yes and without names, also overwrite existing keys")
+
+
+class _OverwriteError(Exception):
+    """A key would be overwritten that the user has neither named nor seen."""
 
 
 def _own_entries(entries: Iterable[Entry], prefix: bytes, other: bytes) -> Iterator[Entry]:
@@ -137,6 +145,8 @@ def copy(client: Client, plan: RunSubcommand) -> int:
         return fail("copy", describe_file_error(error), ERROR)
     except (ImportFormatError, PlanFileError) as error:
         return fail("copy", str(error), ERROR)
+    except _OverwriteError as error:
+        return fail("copy", str(error), USAGE)
 
 
 def _copy(client: Client, plan: RunSubcommand) -> int:
@@ -150,7 +160,19 @@ def _copy(client: Client, plan: RunSubcommand) -> int:
             return fail("copy", _describe_unmatched(source, selection.unmatched), NOT_FOUND)
         selection.print_notes()
         title = f"Copy {printable(show_key(source), 100)} to {printable(show_key(target), 100)}"
-        return write_input(client, plan, wanted, title, needs_confirmation=True)
+        check = partial(_check_overwrite, plan)
+        return write_input(
+            client, plan, wanted, title, needs_confirmation=True, check_overwrite=check
+        )
+
+
+def _check_overwrite(plan: RunSubcommand, key: bytes) -> None:
+    """Raise _OverwriteError if a script gives no names, because its list may just be empty."""
+    is_unattended = YES_SWITCH.flag in plan.switches and not plan.is_dry_run
+    if is_unattended and not plan.operands[2:] and _ALL_SWITCH.flag not in plan.switches:
+        cause = f"no names were given, and {printable(show_key(key), 100)} would be overwritten"
+        advice = "name the keys to copy, or pass --all"
+        raise _OverwriteError(f"{Effect.NONE.explain(cause, 'copied')}; {advice}")
 
 
 def _describe_unmatched(source: bytes, names: set[bytes]) -> str:
@@ -161,18 +183,25 @@ def _describe_unmatched(source: bytes, names: set[bytes]) -> str:
     return f"{reason}; a name follows the first prefix, and a subdirectory ends with /"
 
 
+def _check_copy(line: CommandLine) -> Iterator[str]:
+    yield from check_prefix_pair(line)
+    if _ALL_SWITCH.flag in line.flags.switches and line.operands[2:]:
+        yield "--all: cannot be combined with names; specify one of them"
+
+
 SUBCOMMANDS = {
     "copy": Subcommand(
         copy, (2, sys.maxsize),
         "SOURCE and TARGET are prefixes. Each NAME is a key below SOURCE, or a subdirectory if it "
-        "ends with /. Without names, all keys are copied. It shows the plan and asks first, writes "
+        "ends with /. Without names, all keys are copied, but --yes then overwrites none without "
+        "--all. It shows the plan and asks first, writes "
         "only the keys that differ, and deletes nothing. Up to 128 keys and 3 MiB are one "
         "revision, which undo takes back. It skips keys that expire, and copies an encrypted "
         "value only if that is given by its own name.",
         examples=("anchor.pyz copy staging/shop/ prod/shop/ pool features/ -m 'Release 12'",),
         page="environments",
         options=(MESSAGE_OPTION,),
-        switches=(DRY_RUN_SWITCH, YES_SWITCH, COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH),
-        check=check_prefix_pair, has_prefix=True, what_to_check="those keys",
+        switches=(DRY_RUN_SWITCH, YES_SWITCH, _ALL_SWITCH, COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH),
+        check=_check_copy, has_prefix=True, what_to_check="those keys",
     ),
 }  # fmt: skip

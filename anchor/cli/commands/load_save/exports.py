@@ -32,7 +32,7 @@ from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.remote.secret_lines import with_values
-from anchor.cli.remote.secrets import decrypted
+from anchor.cli.remote.secrets import ciphertext_error, decrypted
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, OK, ask, may_ask
 from anchor.cli.terminal.progress import Progress
@@ -112,7 +112,7 @@ def _decrypted_chunks(plan: RunSubcommand, chunks: Iterator[bytes]) -> Iterator[
             return value
 
     yield from with_values(chunks, convert, _BLOCK_BYTES)
-    if kept and "format" not in plan.options:  # A format has its own warning.
+    if kept and "format" not in plan.options:  # With a format, they are an error.
         values = counted(kept, "value stays", "values stay")
         print_error(f"warning: {values} encrypted, because the identity is not a recipient")
 
@@ -132,8 +132,12 @@ def _export_lines(client: Client, plan: RunSubcommand, name: str) -> int:
 
 def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
     """Render all keys, and only then write. Return their number."""
+    prefix = os.fsencode(plan.options.get("prefix", ""))
     with _exported_chunks(client, plan) as chunks:
-        keys = read_export(os.fsencode(plan.options.get("prefix", "")), chunks)
+        keys = read_export(prefix, chunks)
+    secrets = [name for name, value in keys.keys.items() if is_encrypted(value)]
+    if secrets and NO_DECRYPT_SWITCH.flag not in plan.switches:
+        raise ciphertext_error(plan, prefix + secrets[0])
     content = render(
         plan.options["format"],
         keys,
@@ -147,8 +151,6 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
             output.write(content)
     if "--typed" not in plan.switches and (hint := typed_hint(plan.options["format"], keys)):
         print_error(f"warning: {hint}")
-    if NO_DECRYPT_SWITCH.flag not in plan.switches and any(map(is_encrypted, keys.keys.values())):
-        print_error("warning: the output has encrypted values; --identity FILE decrypts them")
     return len(keys.keys)
 
 
@@ -252,7 +254,8 @@ SUBCOMMANDS = {
         "programs instead of JSON lines: json, yaml and toml nest names at /, env turns db/host "
         "into DB_HOST, docker-env does so without quotes, for docker --env-file, "
         "and dir writes one file for each key into the directory FILE, and deletes none. "
-        "Values stay text, and nothing is written if the format cannot hold a key. To read such "
+        "Values stay text, and nothing is written if the format cannot hold a key, or if a value "
+        "would stay encrypted without --no-decrypt. To read such "
         "a file back, give import --prefix, and --flatten (json, yaml, toml) or "
         "--format env-expand. --identity also opens an encrypted --archive.",
         examples=(

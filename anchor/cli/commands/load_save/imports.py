@@ -19,6 +19,7 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.read_write.keys import ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH
 from anchor.cli.commands.secrets.encrypt_decrypt import check_recipients
 from anchor.cli.commands.secrets.import_checks import (
     check_patterns,
@@ -93,6 +94,7 @@ IMPORT_SWITCHES = (
     switch("typed", "with --flatten, keep the types and names for export --typed and sync --typed"),
     switch("prune", "also delete the keys with the prefix that the input lacks"),
     *(DRY_RUN_SWITCH, YES_SWITCH, EMPTY_VALUES_SWITCH, COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH),
+    *(ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH),
 )
 
 BLOCK_BYTES = 1 << 20
@@ -221,15 +223,14 @@ def _prepare(
         source = read()
         if not plan.recipients:
             return source
-        return replace(
-            source, chunks=with_values(source.chunks, partial(stored_value, plan), BLOCK_BYTES)
-        )
+        convert = partial(stored_value, plan, is_file=source.unit == "file")
+        return replace(source, chunks=with_values(source.chunks, convert, BLOCK_BYTES))
 
-    content = _validate(client, read, size_bytes, partial(inspected, plan=plan))
+    content = _validate(client, read, size_bytes, partial(inspected, plan))
     if "encrypt" in plan.options:
         check_patterns(plan, content.chunks)
     if plan.recipients:
-        content = _validate(client, read_stored, None, iter)  # The values have grown.
+        content = _validate(client, read_stored, None, lambda grown: grown.chunks)
     encrypts_all = bool(plan.recipients) and "encrypt" not in plan.options
     if encrypts_all or _is_planned(plan):  # A plan has its own guard.
         return content
@@ -242,7 +243,7 @@ def _validate(
     client: Client,
     read: Callable[[], ImportSource],
     size_bytes: int | None,
-    check: Callable[[Iterator[bytes]], Iterator[bytes]],
+    check: Callable[[ImportSource], Iterator[bytes]],
 ) -> ImportSource:
     from anchor.cli.importer.validation import validate  # noqa: PLC0415 - imports the node's parser
 
@@ -251,7 +252,7 @@ def _validate(
         if content.unit == "key":  # a snapshot is validated when it is opened
             return content
         with Progress("checking", size_bytes) as progress:
-            large = validate(check(progress.counting(content.chunks)), content.unit)
+            large = validate(progress.counting(check(content)), content.unit)
         if large is not None and not _accepts(client, large.key, large.size_bytes):
             is_file = content.unit == "file"
             subject = os.fsdecode(large.key) if is_file else f"{content.unit} {large.number}"
@@ -360,7 +361,8 @@ SUBCOMMANDS = {
         "first, and nothing is written if it is invalid or incomplete. With --prefix, unchanged "
         "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo takes "
         "back. --prune asks first, and spares locks, schedules and expiring keys. It deletes "
-        "encrypted values only if the input has some too, or with --allow-plain.",
+        "encrypted values only if the input has some too, or with --allow-plain. With "
+        "--strip-prefix, the encrypted values that the target already has are kept.",
         examples=(
             "anchor.pyz import app.yaml --prefix app/ --flatten",
             "anchor.pyz import app.jsonl",

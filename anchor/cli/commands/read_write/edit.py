@@ -39,7 +39,7 @@ from anchor.cli.terminal.output import (
 from anchor.client import ClientError
 from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
 from anchor.conventions.effects import Effect
-from anchor.conventions.text import is_encrypted
+from anchor.conventions.text import describe_unusable_secret, is_encrypted
 from anchor.formats.syntax.checker import review_edit
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
@@ -207,6 +207,9 @@ def _confirm(
     """Ask before a value that looks like a mistake is saved. A script gets a warning."""
     if not edited:
         raise _NotSavedError("the file is empty (to store an empty value, use put KEY '')")
+    unusable = describe_unusable_secret(edited)
+    if unusable and not describe_unusable_secret(before):
+        raise _NotSavedError(f"the text {unusable}")
     if is_restore and not ask("Restore this earlier version?"):  # The user may just have quit.
         raise _NotSavedError("not confirmed")
     if warning := review_edit(os.fsdecode(key), before, edited).warning:

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shlex
+import stat
 import sys
 from base64 import b64encode
 from contextlib import suppress
@@ -39,9 +40,12 @@ from anchor.cli.remote.history import (
 from anchor.cli.remote.routes import reading
 from anchor.cli.remote.secret_lines import with_value
 from anchor.cli.remote.secrets import (
+    ciphertext_error,
     decrypted,
+    describe_mistaken_secret,
     encrypted,
     plain_text_error,
+    reject_ciphertext,
 )
 from anchor.cli.remote.shell_commands import arguments_for
 from anchor.cli.terminal.errors import fail, print_error, print_note
@@ -55,6 +59,7 @@ from anchor.cli.terminal.output import (
     write,
     write_keys,
 )
+from anchor.cli.terminal.streams import file_type
 from anchor.client import ClientError, PreconditionFailed, Refused, internal
 from anchor.client.entries import bytes_of
 from anchor.client.http.arguments import message_headers, path_of
@@ -66,9 +71,9 @@ from anchor.conventions.json_fields import metadata_fields
 from anchor.conventions.text import (
     ENCRYPTED_PREFIX,
     counted,
+    describe_unusable_secret,
     is_encrypted,
     printable,
-    unusable_secret_warning,
 )
 
 if TYPE_CHECKING:
@@ -85,6 +90,12 @@ IF_REVISION_OPTION = Option(
     "if-revision", "N", value_types.revision, OWN,
     "write only if the key's mod_revision is N, as get --json shows it",
 )  # fmt: skip
+KEEP_NEWLINE_SWITCH = switch(
+    "keep-newline", "encrypt a single line of text together with its line ending"
+)
+ALLOW_CIPHERTEXT_SWITCH = switch(
+    "allow-ciphertext", "store ciphertext that anchor will not decrypt, such as a word in a text"
+)
 
 
 def get(client: Client, plan: RunSubcommand) -> int:
@@ -104,6 +115,10 @@ def get(client: Client, plan: RunSubcommand) -> int:
     if plan.should_decrypt and ENCRYPTED_PREFIX in value:
         decrypt = partial(decrypted, plan)
         value = with_value(value, decrypt) if plan.as_json else decrypt(key, value)
+    # No program reads a terminal or /dev/null, to which scripts write to test whether a key exists.
+    is_device = file_type(sys.stdout) == stat.S_IFCHR
+    if is_encrypted(value) and not is_device and NO_DECRYPT_SWITCH.flag not in plan.switches:
+        raise ciphertext_error(plan, key)
     write(value + b"\n" if sys.stdout.isatty() and not plan.as_json else value)
     return OK
 
@@ -175,6 +190,7 @@ def _encode_line(fields: dict[str, object]) -> bytes:
 
 def put(client: Client, plan: RunSubcommand) -> int:
     """Write a value."""
+    subject = f"put {plan.operands[0]}"
     if len(plan.operands) == 2 and plan.operands[1] != "-":
         value = os.fsencode(plan.operands[1])
     elif len(plan.operands) == 1 and sys.stdin.isatty():
@@ -183,18 +199,25 @@ def put(client: Client, plan: RunSubcommand) -> int:
         value = sys.stdin.buffer.read(MAX_VALUE_BYTES_LIMIT + 1)
         if len(value) > MAX_VALUE_BYTES_LIMIT:
             return fail("put", "the value exceeds the maximum size of 3 MiB", ERROR)
-        if not value and len(plan.operands) == 1:
-            key, equals, rest = printable(plan.operands[0], 200).partition("=")
-            hint = f"; did you mean put {shlex.join((key, rest))}?" if equals else ""
-            cause = "no VALUE was given and standard input is empty, so the value is empty"
-            print_error(f"warning: put {printable(plan.operands[0], 200)}: {cause}{hint}")
-    if warning := unusable_secret_warning(os.fsencode(plan.operands[0]), value):
-        print_error(f"warning: {warning}")
+        # A command that fails leaves an empty pipe, and `put KEY $UNSET` in cron reads /dev/null.
+        if not value and not plan.recipients and file_type(sys.stdin) != stat.S_IFREG:
+            return fail(subject, _describe_empty_input(plan), ERROR)
+    if problem := describe_unusable_secret(value):
+        reject_ciphertext(plan, os.fsencode(plan.operands[0]), problem)
+    is_new_secret = plan.recipients and not is_encrypted(value)
+    if is_new_secret and (mistake := describe_mistaken_secret(plan, value)):
+        return fail(subject, mistake, ERROR)
     if (reason := _write(client, plan, value)) is not None:
-        return fail(
-            f"put {plan.operands[0]}", Effect.NONE.explain(reason, "written"), PRECONDITION_FAILED
-        )
+        return fail(subject, Effect.NONE.explain(reason, "written"), PRECONDITION_FAILED)
     return print_ok()
+
+
+def _describe_empty_input(plan: RunSubcommand) -> str:
+    reason = Effect.NONE.explain("no VALUE was given and standard input is empty", "written")
+    key, equals, rest = printable(plan.operands[0], 200).partition("=")
+    if equals:
+        return f"{reason}; did you mean put {shlex.join((key, rest))}?"
+    return f"{reason}; to store an empty value, use put {shlex.join((key, ''))}"
 
 
 def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
@@ -368,7 +391,8 @@ SUBCOMMANDS = {
     "get": Subcommand(
         get, (1, 1),
         "Writes the value to standard output unchanged; on a terminal, control characters are "
-        "escaped and a newline is added. "
+        "escaped and a newline is added. An encrypted value goes into a pipe or a file only with "
+        "an identity or --no-decrypt. "
         "--prefix prints all keys with the prefix and their values, at one revision and one per "
         "line: as text on a terminal, otherwise as JSON in the format of export. --json adds the "
         "revisions, the version and the expiry.",
@@ -379,12 +403,16 @@ SUBCOMMANDS = {
     ),
     "put": Subcommand(
         put, (1, 2),
-        "Without VALUE, or with '-', the value is read from standard input. If a condition does "
-        "not hold, nothing is written and the exit code is 4.",
+        "Without VALUE, or with '-', the value is read from standard input, which may be empty "
+        "only if it is a regular file. If a condition does not hold, "
+        "nothing is written and the exit code is 4.",
         examples=("anchor.pyz put app/db/host db1", "anchor.pyz put app/logo < logo.png"),
         page="keys",
         options=(TTL_OPTION, IF_REVISION_OPTION, MESSAGE_OPTION, *RECIPIENT_OPTIONS),
-        switches=(switch("if-absent", "write only if the key does not exist"), ALLOW_PLAIN_SWITCH),
+        switches=(
+            switch("if-absent", "write only if the key does not exist"),
+            ALLOW_PLAIN_SWITCH, ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH,
+        ),
         check=_check_put, what_to_check="the key", is_short=True,
     ),
     "del": Subcommand(

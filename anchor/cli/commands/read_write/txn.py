@@ -5,9 +5,10 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.read_write.keys import ALLOW_CIPHERTEXT_SWITCH
 from anchor.cli.options.options import ALLOW_PLAIN_SWITCH, MESSAGE_OPTION
 from anchor.cli.parse.subcommands import Subcommand
-from anchor.cli.remote.secrets import check_plain_writes
+from anchor.cli.remote.secrets import check_plain_writes, reject_ciphertext
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
 from anchor.cli.terminal.streams import STDIO, open_input
@@ -15,7 +16,7 @@ from anchor.client.entries import bytes_of
 from anchor.client.http.responses import PARSE_ERRORS
 from anchor.conventions.effects import Effect
 from anchor.conventions.json_fields import parse_request
-from anchor.conventions.text import is_encrypted
+from anchor.conventions.text import describe_unusable_secret, is_encrypted
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
@@ -38,26 +39,31 @@ def transact(client: Client, plan: RunSubcommand) -> int:
     if len(body) > MAX_TRANSACTION_BYTES:
         return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
     try:
-        plain_keys = _plain_keys(body)
+        puts = _puts(body)
     except PARSE_ERRORS as error:  # The guard must not pass what it cannot read.
         from anchor.cli.importer.validation import transaction_error  # noqa: PLC0415 - slow
 
         return fail("txn", Effect.NONE.explain(transaction_error(body) or error, "written"), ERROR)
-    check_plain_writes(client, plan, lambda: plain_keys)
+    for key, value in puts:
+        if problem := describe_unusable_secret(value):
+            reject_ciphertext(plan, key, problem)
+    check_plain_writes(
+        client, plan, lambda: [key for key, value in puts if not is_encrypted(value)]
+    )
     outcome = client.txn_json(body, message=plan.options.get("message"))
     write_json(outcome)
     return OK if outcome.get("succeeded") else PRECONDITION_FAILED
 
 
-def _plain_keys(transaction: bytes) -> list[bytes]:
-    """Return the keys to which either branch gives plain text. Raises ``PARSE_ERRORS``."""
-    keys = []
+def _puts(transaction: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the keys and values that either branch writes. Raises ``PARSE_ERRORS``."""
+    puts = []
     parts = parse_request(transaction)
     for step in (*parts.get("then", ()), *parts.get("else", ())):
         value = bytes_of(step.get("value", ""), step.get("encoding", "utf-8"))
-        if step.get("put") and not is_encrypted(value):
-            keys.append(bytes_of(step["put"], step.get("key_encoding", "utf-8")))
-    return keys
+        if step.get("put"):
+            puts.append((bytes_of(step["put"], step.get("key_encoding", "utf-8")), value))
+    return puts
 
 
 SUBCOMMANDS = {
@@ -68,6 +74,7 @@ SUBCOMMANDS = {
         "Prints the result as JSON. Exits with 4 if the conditions were not met.",
         examples=("""echo '{"then": [{"put": "a", "value": "1"}]}' | anchor.pyz txn""",),
         page="keys",
-        options=(MESSAGE_OPTION,), switches=(ALLOW_PLAIN_SWITCH,), what_to_check="the keys",
+        options=(MESSAGE_OPTION,), switches=(ALLOW_PLAIN_SWITCH, ALLOW_CIPHERTEXT_SWITCH),
+        what_to_check="the keys",
     ),
 }  # fmt: skip

@@ -7,16 +7,26 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.read_write.keys import KEEP_NEWLINE_SWITCH
 from anchor.cli.options import value_types
 from anchor.cli.options.options import IDENTITY_OPTION, OWN, RECIPIENT_OPTIONS, Option
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
-from anchor.cli.remote.secrets import decrypted, encrypted
+from anchor.cli.remote.secrets import (
+    decrypted,
+    describe_mistaken_secret,
+    encrypted,
+)
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, USAGE, write
 from anchor.cli.terminal.streams import open_input
 from anchor.client import DecryptionError
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
-from anchor.conventions.text import check_whole_word, counted, is_encrypted
+from anchor.conventions.text import (
+    check_whole_word,
+    counted,
+    describe_unusable_secret,
+    is_encrypted,
+)
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
 from anchor.formats.text import wide_encoding
 
@@ -40,12 +50,11 @@ def encrypt(plan: RunSubcommand) -> int:
         return fail("encrypt", "the value exceeds the maximum size of 3 MiB", ERROR)
     if is_encrypted(plain):
         return fail("encrypt", "the value is already encrypted; use reencrypt --file", ERROR)
-    if not plain:
-        print_error("warning: encrypt: standard input is empty, so the secret is empty")
-    elif plain.endswith(b"\n") and plain.count(b"\n") == 1:
-        print_error(
-            "warning: encrypt: the final newline is part of the secret; printf %s adds none"
-        )
+    if describe_unusable_secret(plain):
+        advice = "encrypt the whole text with the password in clear"
+        return fail("encrypt", f"the input contains an encrypted word; {advice}", ERROR)
+    if mistake := describe_mistaken_secret(plan, plain):
+        return fail("encrypt", mistake, ERROR)
     write(encrypted(plan, b"", plain) + b"\n")
     return OK
 
@@ -123,15 +132,16 @@ SUBCOMMANDS = {
     "encrypt": Subcommand(
         WithoutClient(encrypt), (0, 0),
         "Reads a secret from standard input, and prints one word to put into a file for import. "
-        "As with put, a final newline is part of the secret. It needs no running cluster.",
+        "Empty input is an error, and so is a single line with a line ending, as echo writes it. "
+        "It needs no running cluster.",
         examples=("anchor.pyz encrypt --recipients-file team.txt < password",),
-        page="secrets", options=RECIPIENT_OPTIONS, check=check_recipients,
-        needs_recipients=lambda _: True,
+        page="secrets", options=RECIPIENT_OPTIONS, switches=(KEEP_NEWLINE_SWITCH,),
+        check=check_recipients, needs_recipients=lambda _: True,
     ),
     "decrypt": Subcommand(
         WithoutClient(decrypt), (0, 0),
         "Standard input must contain exactly one encrypted value. The text around it is ignored, "
-        "so it can be a line of a file in any format. --file is for reading, as Git's textconv: "
+        "so it can be a line of a file in any format. --file is only for reading: "
         "it adds no quotes, and a value that it cannot decrypt stays as it is, with a warning and "
         "exit code 0. Neither form needs a running cluster.",
         examples=(

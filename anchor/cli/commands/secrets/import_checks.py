@@ -1,4 +1,4 @@
-"""Decides which values ``import`` encrypts, and notices ciphertext that nothing would decrypt."""
+"""Decides which values ``import`` encrypts, and rejects ciphertext that nothing would decrypt."""
 
 from __future__ import annotations
 
@@ -9,28 +9,39 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.remote.secret_lines import puts
-from anchor.cli.remote.secrets import encrypted
+from anchor.cli.remote.secrets import encrypted, has_stray_newline, reject_ciphertext
 from anchor.cli.terminal.errors import SecretError, print_error
 from anchor.cli.terminal.output import ERROR
 from anchor.cli.undo.coordination import is_record
 from anchor.conventions.effects import Effect
-from anchor.conventions.text import ENCRYPTION_MARKER, printable, unusable_secret_warning
+from anchor.conventions.text import ENCRYPTION_MARKER, describe_unusable_secret, printable
 from anchor.formats.ciphertext import TOOLS, other_tool
 from anchor.formats.text import ImportFormatError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from anchor.cli.importer.readers import ImportSource
     from anchor.cli.parse.actions import RunSubcommand
 
 _MARKERS = {b'"base64"', ENCRYPTION_MARKER, *(tool.marker for tool in TOOLS)}
 _JSON_NAME = re.compile(rb'"([^"\\]{1,200})":')
 
 
-def stored_value(plan: RunSubcommand, key: bytes, value: bytes) -> bytes:
-    """Encrypt a value if its key matches ``--encrypt``, or there is none. Raises SecretError."""
+def stored_value(plan: RunSubcommand, key: bytes, value: bytes, *, is_file: bool) -> bytes:
+    """Encrypt a value if its key matches ``--encrypt``, or there is none. Raises SecretError.
+
+    ``is_file`` means that the value is a whole file, to which an editor may have added a newline.
+    """
     is_selected = any(_matches(key, each) for each in plan.options.get("encrypt", ("*",)))
-    return encrypted(plan, key, value) if is_selected and not is_record(key, value) else value
+    if not is_selected or is_record(key, value):
+        return value
+    stored = encrypted(plan, key, value)
+    if is_file and has_stray_newline(plan, value):
+        cause = "is one line with a line ending, which would become part of the secret"
+        advice = "remove that from the file, or pass --keep-newline"
+        raise SecretError(key, f"{Effect.NONE.explain(cause, 'imported')}; {advice}", ERROR)
+    return stored
 
 
 def check_patterns(plan: RunSubcommand, chunks: Iterable[bytes]) -> None:
@@ -70,28 +81,34 @@ def warn_of_foreign_file(head: bytes, name: str) -> None:
         print_error(f"warning: {tool.name} has encrypted this file; {tool.advice(name)}")
 
 
-def inspected(chunks: Iterable[bytes], plan: RunSubcommand) -> Iterator[bytes]:
-    """Yield the chunks, and then warn of the first value of each kind that would stay ciphertext.
+def inspected(plan: RunSubcommand, content: ImportSource) -> Iterator[bytes]:
+    """Yield the chunks, and then raise SecretError if a value would stay ciphertext.
 
-    The caller must validate a chunk before it takes the next. Raises SecretError if another
-    tool's ciphertext would be encrypted again.
+    An export only gets a warning, unless it is to be encrypted, because whatever a store holds must
+    be restorable. The caller must validate a chunk before it takes the next.
     """
-    foreign = unusable = None
-    for chunk in chunks:
+    found = None
+    for chunk in content.chunks:
         yield chunk
-        if any(marker in chunk for marker in _MARKERS):  # Most chunks need not be parsed.
-            for key, value in puts([chunk]):
-                foreign = foreign or _describe_foreign(key, value, plan.operands[0])
-                unusable = unusable or unusable_secret_warning(key, value)
-    if foreign and plan.recipients:
-        raise foreign
-    for warning in filter(None, (foreign, unusable)):
-        print_error(f"warning: {warning}")
+        found = found or _find_ciphertext(chunk, plan.operands[0])
+    if found is None:
+        return
+    key, problem = found
+    if plan.recipients or not content.is_export:
+        reject_ciphertext(plan, key, problem)
+    else:
+        print_error(f"warning: the value of {printable(os.fsdecode(key), 200)} {problem}")
 
 
-def _describe_foreign(key: bytes, value: bytes, source: str) -> SecretError | None:
-    if (tool := other_tool(value)) is None:
+def _find_ciphertext(chunk: bytes, source: str) -> tuple[bytes, str] | None:
+    """Return the first key whose value anchor cannot decrypt, and the reason."""
+    if not any(marker in chunk for marker in _MARKERS):  # Most chunks need not be parsed.
         return None
-    file = str(Path(source, os.fsdecode(key))) if Path(source).is_dir() else source
-    cause = f"is encrypted by {tool.name}, so programs would get ciphertext"
-    return SecretError(key, f"{cause}; {tool.advice(file)}", ERROR)
+    for key, value in puts([chunk]):
+        if tool := other_tool(value):
+            file = str(Path(source, os.fsdecode(key))) if Path(source).is_dir() else source
+            cause = f"is encrypted by {tool.name}, so programs would get ciphertext"
+            return key, f"{cause}; {tool.advice(file)}"
+        if problem := describe_unusable_secret(value):
+            return key, problem
+    return None

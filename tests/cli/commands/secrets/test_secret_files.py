@@ -1,6 +1,5 @@
 """Secrets in a file: ``encrypt``, ``decrypt``, ``reencrypt --file`` and ``import``."""
 
-import json
 import shlex
 import subprocess
 from functools import partial
@@ -58,9 +57,8 @@ def test_the_workflow_changes_only_the_secret(
     assert file.read_bytes().decode() == text.format(client.get(f"{app}pw").decode().strip())
 
 
-def test_encrypt_keeps_a_final_newline_and_says_so(offline, ann):
-    done = offline("encrypt", ann.recipient, stdin=b"pw\n")
-    assert b"final newline" in done.stderr
+def test_encrypt_keeps_a_final_newline_on_request(offline, ann):
+    done = offline("encrypt", ann.recipient, "--keep-newline", stdin=b"pw\n")
     assert offline("decrypt", ann.identity, stdin=done.stdout).stdout == b"pw\n"
     assert b"already encrypted" in offline("encrypt", ann.recipient, stdin=done.stdout).stderr
     assert offline("encrypt", stdin=SECRET).returncode == 2
@@ -141,31 +139,23 @@ def test_prune_deletes_secrets_only_if_the_input_has_some(
     done = prune()
     assert (done.code, client.get(f"{app}old")) == (0, None)
     assert (client.get(key) is None) == has_secret
-    assert (f"keeps 1 encrypted value, such as {key}" in done.err) != has_secret
+    assert (f"keeps 1 encrypted value ({key})" in done.err) != has_secret
     assert prune("--allow-plain").code == 0
     assert client.get(key) is None
 
 
 @pytest.mark.parametrize("name", ["in.yaml", "config/in.yaml"])
-def test_the_ciphertext_of_another_tool_is_never_encrypted(
+def test_the_ciphertext_of_another_tool_is_stored_only_on_request(
     anchor, client, app, ann, tmp_path, name
 ):
     (file := tmp_path / name).parent.mkdir(exist_ok=True)
     file.write_text(f"password: {SOPS}\n")
     load = partial(anchor, "import", tmp_path / name.partition("/")[0], "--prefix", app)
-    advice = f"import <(sops decrypt {file})"
-    refused = load(ann.recipient)
-    assert (refused.code, refused.err.count(advice), list(client.items(app))) == (1, 1, [])
-    done = load()
-    assert (done.code, done.err.count(advice)) == (0, 1)
-
-
-def test_a_secret_inside_another_value_gets_a_warning(anchor, endpoint, app, ann, tmp_path):
-    (file := tmp_path / "in.json").write_text(json.dumps({"users": [word(ann)]}))
-    warning = "users has an encrypted value inside"
-    assert warning in anchor("import", file, "--prefix", app, "--flatten").err
-    done = run("put", f"{app}users", file.read_text(), ANCHOR_ENDPOINTS=endpoint)
-    assert warning in done.stderr.decode()
+    advice = f"import <(sops decrypt {file}) --recipients-file"
+    for refused in load(), load(ann.recipient):
+        assert (refused.code, refused.err.count(advice), list(client.items(app))) == (1, 1, [])
+    assert load("--allow-ciphertext").code == 0
+    assert [SOPS.encode() in each.value for each in client.items(app)] == [True]
 
 
 def test_the_recipients_can_come_from_a_client_file(anchor, offline, client, app, ann, tmp_path):
@@ -205,14 +195,14 @@ def test_git_shows_the_secrets_that_the_identity_decrypts(ann, bob, tmp_path):
         )
 
     git("init")
-    git("config", "diff.anchor.textconv", shlex.join([*COMMAND, "decrypt", ann.identity, "--file"]))
+    textconv = shlex.join([*COMMAND, "decrypt", ann.identity, "--file"])
     (tmp_path / ".gitattributes").write_text("*.env diff=anchor\n")
     old = f"A={word(bob)}", f"B={word(ann)[:30]}"
     for lines in old, [f"A={word(ann)}"]:
         (tmp_path / "shop.env").write_text("\n".join([*lines, ""]))
         git("add", "shop.env")
         git("commit", "-m", "Change")
-    shown = git("log", "-p", "-1")
+    shown = git("-c", f"diff.anchor.textconv={textconv}", "log", "-p", "-1")
     assert shown.stdout.endswith(f"-{old[0]}\n-{old[1]}\n+A={SECRET.decode()}\n")
     assert "shop.env: 2 values stay encrypted; cannot decrypt the value in line 1" in shown.stderr
 
@@ -227,15 +217,17 @@ def test_git_shows_the_secrets_that_the_identity_decrypts(ann, bob, tmp_path):
         (lambda text: text.encode("utf-16-be"), "UTF-16"),
     ],
 )
-def test_import_warns_of_a_value_that_is_not_one_word(anchor, app, ann, tmp_path, spoil, warning):
+def test_import_rejects_a_value_that_is_not_one_word(anchor, app, ann, tmp_path, spoil, warning):
     (directory := tmp_path / "config").mkdir()
     (directory / "dsn").write_bytes(spoil(word(ann)))
-    assert warning in anchor("import", directory, "--prefix", app).err
+    done = anchor("import", directory, "--prefix", app)
+    assert (done.code, warning in done.err) == (1, True)
 
 
 def test_text_after_a_word_is_never_dropped(anchor, endpoint, client, app, ann):
     key, value = f"{app}dsn", f"{word(ann)}@db/shop"
     assert b"other text follows" in run("put", key, value, ANCHOR_ENDPOINTS=endpoint).stderr
+    client.put(key, value)
     for done in (
         anchor("get", key, ann.identity),
         anchor("reencrypt", key, ann.identity, ann.recipient),

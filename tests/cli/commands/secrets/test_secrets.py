@@ -38,7 +38,7 @@ def test_keys_and_values_are_exchanged_with_the_real_age(shell, client, app, tmp
     assert (tmp_path / "key").stat().st_mode & 0o777 == 0o600
     (tmp_path / "team").write_bytes(b"# ann\r\n\n" + public)
     assert shell("put", app, "--recipients-file=team", stdin=content).stdout == b"OK\n"
-    file = b64decode(shell("get", app).stdout.removeprefix(ENCRYPTION_MARKER))
+    file = b64decode(shell("get", app, "--no-decrypt").stdout.removeprefix(ENCRYPTION_MARKER))
     age = partial(subprocess.check_output, cwd=tmp_path)
     assert age([age_program(), "-d", "-i", "key"], input=file) == content
     file = age([age_program(), "-r", public.strip()], input=SECRET)
@@ -61,7 +61,9 @@ def test_keys_and_values_are_exchanged_with_the_real_age(shell, client, app, tmp
 def test_a_read_decrypts_only_with_an_identity(anchor, client, app, key, ann, bob, line):
     read, stored = partial(anchor, *line.format(app).split()), client.get(key).decode()
     assert SECRET.decode() in read(ann.identity).out
-    assert stored in read().out
+    is_for_programs = line in {"get {}pw", "export --prefix {} --format env"}
+    done = read()
+    assert (done.code, stored in done.out) == ((1, False) if is_for_programs else (0, True))
     assert stored in read(ann.identity, "--no-decrypt").out
     wrong = read(bob.identity)
     assert (wrong.code, wrong.out) == (1, "")
