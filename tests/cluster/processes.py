@@ -26,6 +26,8 @@ from typing import Any, Generic, Self, TypeVar
 from anchor.client.sync_io import close_abandoned_socket
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.raft import Configuration, Member
+from anchor.system.listening import is_loopback
+from anchor.testing.options import uses_tls
 from tests.cluster import forking
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
@@ -223,6 +225,12 @@ class NodeProcess(ServerProcess):
         if self._peers:
             arguments += ["--peers", ",".join(self._peers)]
         return [*command(self.sources), *arguments, *self._flags]
+
+    def start(self, **environment: str) -> None:
+        """Start the node. In a test's own network, it may run without TLS."""
+        if not (is_loopback(self.host) or uses_tls(self._flags)):
+            environment.setdefault("ANCHOR_INSECURE", "1")
+        super().start(**environment)
 
     def kill_and_wait(self) -> None:
         """Kill the node, and wait until none of its processes can change a file any more.

@@ -174,10 +174,12 @@ def test_a_failed_install_leaves_the_node_serving(machine: Machine, pyz: Path) -
     run(machine, "systemd-run", "--unit=busy", "--socket-property=ListenStream=8099", "true")
     for flag, error in {
         "--id=node2": "belongs to node 'node1'",
-        "--host=192.0.2.1": "this machine has no such address",
+        "--host=192.0.2.1 --insecure": "this machine has no such address",
+        "--host=0.0.0.0 --advertise=host1": "or accept that with --insecure",
+        "--history=604800": "must be a number with a unit",
         "--http-port=8099": "the port is in use",
     }.items():
-        assert error in machine.run("anchor.pyz", "install", flag).stderr
+        assert error in machine.run("anchor.pyz", "install", *flag.split()).stderr
         assert (unit_value(machine, "MainPID"), installed_files(machine)) == (main, files)
 
     newer = "/srv/newer/anchor.pyz"

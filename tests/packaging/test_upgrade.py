@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -38,9 +39,9 @@ echo $! >node
 
 BROKEN = """\
 #!/bin/sh
-case $1 in
---id|--host) echo "no such disk"; exit 1;;
---version) echo "anchor 9.9.9"; exit;;
+case $* in
+*--dry-run) exit;;
+--host*) echo "no such disk"; exit 1;;
 esac
 exec {pyz} "$@"
 """
@@ -99,9 +100,7 @@ def hosts(tmp_path: Path, pyz: Path) -> Iterator[Hosts]:
         cluster = Hosts(tmp_path, [network.address(number) for number in (1, 2, 3)], pyz)
         for address in cluster.addresses:
             (tmp_path / address).mkdir()
-            program = tmp_path / address / "anchor.pyz"
-            program.write_text(f'#!/bin/sh\nexec {pyz} "$@"\n')
-            program.chmod(0o755)
+            shutil.copy(pyz, tmp_path / address / "anchor.pyz")
             cluster.run("ssh", address, "restart")
             cleanup.callback(cluster.run, "ssh", address, "kill $(cat node)")
         cluster.run(pyz, "ready", "--wait=60", "--endpoints", cluster.endpoints)
@@ -116,6 +115,8 @@ def test_rolling_upgrade_and_rollback(hosts: Hosts, tmp_path: Path) -> None:
     broken.chmod(0o755)
     leader = hosts.leader()
     first, second = (address for address in hosts.addresses if address != leader)
+    elsewhere = "env", "PROGRAM=./other.pyz", SCRIPT, hosts.pyz, *hosts.addresses
+    assert "No node runs from ./other.pyz" in hosts.run(*elsewhere, code=1)
     hosts.environment["READY_TIMEOUT"] = "1s"
     output = hosts.upgrade(broken, code=1)
     assert f"{first} did not become ready" in output

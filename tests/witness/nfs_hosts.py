@@ -57,7 +57,7 @@ class Host:
                 python3 /opt/anchor.pyz --id={self.name} --dir=/var/lib/{self.name} \
                 --host={self.address} --port=7001 --http-port=8001 --bootstrap-expect=2 \
                 --peers={",".join(f"{host.address}:7001" for host in hosts)} \
-                --witness=/mnt/witness --backup-to=/mnt/backups --backup-continuous
+                --insecure --witness=/mnt/witness --backup-to=/mnt/backups --backup-continuous
         """)
 
     def lose_power(self):

@@ -272,7 +272,6 @@ def directory(text: str) -> Path:
 
 def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str], int]:
     """Return a parser of durations (``250ms``, ``1.5s``, ``1h30m``) from ``low`` to ``high`` ms."""
-    likely_unit = "h" if high > 86_400_000 else "s"  # of a bare number that is too small
 
     def parse(text: str) -> int:
         text = text.strip()
@@ -282,7 +281,7 @@ def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str
         if not low <= exact <= high or exact != int(exact):
             limits = f"from {format_exact_duration(low)} to {format_exact_duration(high)}"
             message = f"must be whole milliseconds {limits}"
-            other = likely_unit if default_unit_ms == 1 else "ms"
+            other = "s" if default_unit_ms == 1 else "ms"
             meant = parse_milliseconds(text + other) if text[-1].isdigit() else None
             if meant is not None and low <= meant <= high:
                 message += f"; did you mean {text}{other}?"

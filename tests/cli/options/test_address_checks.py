@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import signal
 import subprocess
@@ -14,7 +13,7 @@ from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.options import address_checks
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
-from anchor.settings import CredentialFiles, Settings
+from anchor.settings import Settings
 from tests.cli.processes import COMMAND, environment
 from tests.support.ports import free_ports
 
@@ -92,18 +91,6 @@ def test_listening_on_loopback_while_advertising_another_address_warns(tmp_path:
     ):
         settings = Settings("a", 7001, tmp_path, advertise=address)
         assert bool(address_checks.listen_warning(bound_host, settings)) == expected
-
-
-def test_exposed_node_without_authentication_warns(tmp_path: Path) -> None:
-    settings = Settings("a", 7001, tmp_path, http_port=8001)
-    for bound_host in ("0.0.0.0", "10.0.0.1", "::"):  # noqa: S104 - not bound
-        warning = address_checks.open_access_warning(bound_host, settings)
-        assert warning.startswith("authentication is disabled: anyone who can reach port 8001 or")
-    assert not address_checks.open_access_warning("127.0.0.1", settings)
-    files = CredentialFiles(tmp_path, tmp_path, tmp_path)
-    assert not address_checks.open_access_warning(
-        "::", dataclasses.replace(settings, credentials=files)
-    )
 
 
 @pytest.mark.system

@@ -128,7 +128,7 @@ def test_a_setting_of_etcd_is_translated(tmp_path):
     "line",
     [
         "put k v --limit", "dashboard --name", "--verbose", "--log-file", "--ip", "start", "stop",
-        "--insecure", "del k --no-prefix", "unlock a", "deregister a", "patch k", "--sort",
+        "--unsecure", "del k --no-prefix", "unlock a", "deregister a", "patch k", "--sort",
     ],
 )  # fmt: skip
 def test_a_poor_match_gets_no_hint(line):

@@ -272,16 +272,20 @@ def test_implausible_number_without_a_unit_is_accepted_with_a_warning(
 @pytest.mark.parametrize(
     "name", ["history", "remove-dead-after", "backup-every", "backup-verify-every"]
 )
-def test_a_long_duration_in_bare_seconds_warns_once(start, name):
-    line = f"{start} --backup-to /b --{name}"
-    (warning,) = plan(f"{line} 604800").warnings
-    assert warning == (
-        f"--{name} 604800: has no unit and is read as 604800ms (10 min); "
-        "add a unit: ms, s, m, h or d"
-    )
-    assert plan(f"{line} 5184000").warnings  # 60 days in seconds
+def test_a_long_duration_needs_a_unit(tmp_path, start, name):
+    line = f"{start} --backup-to /b"
+    variable = f"ANCHOR_{name.upper().replace('-', '_')}"
+    for number in ("1", "3600", "3600.0", "604800", "5184000"):
+        (file := tmp_path / "a.toml").write_text(f"{name} = {number}")
+        for parsed in (
+            plan(f"{line} --{name} {number}"),
+            plan(line, **{variable: number}),
+            plan(f"{line} --config {file}"),
+        ):
+            (error,) = parsed.lines
+            assert error.endswith(": must be a number with a unit, such as 3600s, 90m, 6h or 30d")
     for intended in ("604800s", "604800ms", "7d"):
-        parsed = plan(f"{line} {intended}")
+        parsed = plan(f"{line} --{name} {intended}")
         assert not isinstance(parsed, UsageErrors)
         assert parsed.warnings == ()
 
@@ -289,18 +293,19 @@ def test_a_long_duration_in_bare_seconds_warns_once(start, name):
 @pytest.mark.parametrize(
     "option", [each for each in NODE_OPTIONS if each.metavar == "TIME"], ids=lambda each: each.name
 )
-def test_every_duration_of_a_node_warns_of_a_small_number_but_not_with_a_unit(option):
-    assert option.warning_for("5")
+def test_no_duration_of_a_node_silently_accepts_a_small_number(option):
+    parsed = plan(f"--id a --backup-to /b --{option.name} 5")
+    assert isinstance(parsed, UsageErrors) or parsed.warnings
     assert not option.warning_for("5ms")
+
+
+def test_the_durations_of_etcd_are_milliseconds():
+    parsed = plan("--id a --election-timeout 1000 --heartbeat 100")
+    assert parsed == RunNode(node("--id a --election-timeout 1s --heartbeat 100ms"))
 
 
 def test_zero_needs_no_unit():
     assert plan("--id a --backup-to /b --backup-verify-every 0").warnings == ()
-
-
-@pytest.mark.parametrize("name", ["history", "remove-dead-after"])
-def test_a_small_bare_number_in_a_long_duration_suggests_hours(name):
-    assert "did you mean 24h?" in str(plan(f"--id a --{name} 24"))
 
 
 @pytest.mark.parametrize(

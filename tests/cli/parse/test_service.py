@@ -29,8 +29,35 @@ def test_audited_prefixes_are_stored_as_a_list(tmp_path: Path) -> None:
 
 
 def test_a_number_that_caused_a_warning_is_stored_with_its_unit(tmp_path: Path) -> None:
-    changes = install("--id a --history 604800 --heartbeat 200", tmp_path / "none").changes
-    assert (changes["history"], changes["heartbeat"]) == ("604800ms", 200)
+    changes = install("--id a --request-timeout 30 --heartbeat 200", tmp_path / "none").changes
+    assert (changes["request-timeout"], changes["heartbeat"]) == ("30ms", 200)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "environ", "expected"),
+    [
+        ("", {}, None),
+        ("--insecure", {}, True),
+        ("", {"ANCHOR_INSECURE": "1"}, True),
+        ("--insecure=no", {}, False),
+        ("--secure s", {}, False),
+    ],
+)
+def test_insecure_is_not_stored_in_the_file_and_ends_with_tls(
+    tmp_path, arguments, environ, expected
+):
+    parsed = install(f"--id a {arguments}", tmp_path / "none", **environ)
+    assert "insecure" not in parsed.changes
+    assert (parsed.settings.is_insecure if parsed.decides_insecure else None) is expected
+
+
+def test_certificates_for_a_permissive_node_need_the_mode(tmp_path):
+    (file := tmp_path / "anchor.toml").write_text('id="a"\nsecure="/s"\nsecure-mode="permissive"')
+    rejected = plan_install(read_local("install", ["install", "--secure=s"], {}, "anchor"), file)
+    assert "add --secure-mode strict to end that" in rejected.lines[0]
+    assert not install("--secure s --secure-mode strict", file).settings.is_permissive
+    for kept in ("--secure s --secure-mode permissive", f"--secure s --config {file}", "--port 9"):
+        assert install(kept, file).settings.is_permissive
 
 
 def test_options_are_stored_as_typed_and_paths_become_absolute(tmp_path: Path) -> None:

@@ -66,6 +66,7 @@ PATHS = {  # the longest path that matches decides
     "tests/packaging/test_lock_files.py": SYSTEM,
     "tests/packaging/test_newest_client.py": SYSTEM,
     "tests/packaging/test_production.py": SYSTEM,
+    "tests/packaging/test_rolling_upgrade.py": SYSTEM,
     "tests/packaging/test_service.py": SYSTEM,
     "tests/packaging/test_service_recovery.py": SYSTEM,
     "tests/packaging/test_standalone.py": SYSTEM,

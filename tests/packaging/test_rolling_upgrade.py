@@ -1,0 +1,142 @@
+"""Installed clusters go from the last release's file to this one and back, and keep serving."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+
+import pytest
+
+from tests.packaging.built_file import ROOT, build, shared_directory, unpack_once
+from tests.packaging.reader import COMMAND, Reader, starts
+from tests.packaging.ssh_hosts import HOME, Site
+from tests.packaging.systemd_machine import why_unavailable
+from tests.released.versions import RELEASED
+from tests.support.programs.debian import locked
+
+SKIP_REASON = why_unavailable()
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON)),
+]
+
+HOSTS = "host1 host2 host3"
+INSTALL = "sudo /usr/local/bin/anchor.pyz install"
+SETTINGS = "/etc/anchor/anchor.toml"
+
+
+@pytest.fixture(scope="module")
+def released_pyz(tmp_path_factory):
+    directory = shared_directory(tmp_path_factory) / "released"
+    with locked(directory):
+        if not (directory / "anchor.pyz").exists():
+            archive = subprocess.check_output(["git", "archive", RELEASED[-1].commit], cwd=ROOT)
+            (checkout := directory / "checkout").mkdir(exist_ok=True)
+            subprocess.run(["tar", "-xC", checkout], input=archive, check=True)
+            build(checkout, directory / "anchor.pyz")
+    return directory / "anchor.pyz"
+
+
+@pytest.fixture
+def site(tmp_path, tmp_path_factory, pyz, pyz_cache, released_pyz):
+    """The administrator has the release as ``anchor.pyz``, and this version in ``new``."""
+    released_cache = unpack_once(tmp_path_factory, "released", released_pyz)
+    with Site(tmp_path, released_pyz, released_cache) as started:
+        started.start()
+        started.workstation.run("install", "-D", pyz, f"{HOME}/new/anchor.pyz")
+        started.workstation.fill_cache(pyz_cache, "/srv/cache")
+        started.workstation.run("sh", "-c", f"cp -a /srv/cache/* {HOME}/.cache/anchor")
+        for host in started.hosts.values():
+            host.fill_cache(pyz_cache, "/root/.cache/anchor")
+            host.fill_cache(pyz_cache, "/var/cache/anchor")
+        yield started
+
+
+def readme_commands():
+    section = (ROOT / "README.md").read_text().partition("## Run it on three hosts")[2]
+    return COMMAND.findall(section.partition("```sh\n")[2].partition("```")[0])
+
+
+def prepare(reader):
+    reader.run("export ANCHOR_ENDPOINTS=host1:8001,host2:8001,host3:8001")
+    reader.run("./anchor.pyz ready --wait 2m\nnew/anchor.pyz example upgrade >upgrade.sh")
+
+
+def roll(site, reader, file, flag=""):
+    """Run the script while a client counts. Each node must restart once, and no write may fail."""
+    before = starts(site)
+    reader.run(
+        "rm -f done\n"
+        "(n=0; until [ -e done ]; do ./anchor.pyz put count $((n += 1)) --timeout 1m >/dev/null\n"
+        "  echo $n >count; sleep 0.5; done) &\n"
+        f"trap 'touch done' EXIT\nbash upgrade.sh {flag} {file} {HOSTS}\ntouch done\nwait $!"
+    )
+    assert starts(site) == [each + 1 for each in before]
+    for number in site.hosts:
+        assert reader.run_on(number, "cksum </usr/local/bin/anchor.pyz") == reader.run(
+            f"cksum <{file}"
+        )
+        count = reader.run(f"./anchor.pyz get count --endpoints host{number}:8001")
+        assert count == reader.run("cat count").strip()
+
+
+def refusal(site, reader, command):
+    """Return the errors of a command that must fail without stopping a node."""
+    before = starts(site)
+    errors = reader.run(f"! {{ {command}; }}", with_errors=True)
+    assert starts(site) == before
+    reader.run("./anchor.pyz ready")
+    return errors
+
+
+def test_a_plain_cluster_needs_consent_and_can_then_be_secured(site):
+    reader = Reader(site)
+    create, install, _ = readme_commands()
+    reader.run(create.replace("./anchor.pyz", "XDG_CONFIG_HOME=$PWD/elsewhere ./anchor.pyz"))
+    reader.run(install.replace("--secure node$n", ""))
+    prepare(reader)
+
+    upgrade = f"bash upgrade.sh new/anchor.pyz {HOSTS}"
+    assert re.search("--insecure(?s:.*)Nothing was changed", refusal(site, reader, upgrade))
+    reader.run("scp new/anchor.pyz host1:")
+    assert "--insecure" in refusal(site, reader, "ssh host1 sudo ./anchor.pyz install")
+    roll(site, reader, "new/anchor.pyz", "--insecure")
+    roll(site, reader, "./anchor.pyz")
+
+    def is_insecure():
+        return "ANCHOR_INSECURE" in reader.run_on(1, "sudo systemctl cat anchor")
+
+    reader.run_on(1, INSTALL)  # The release writes its own unit.
+    assert not is_insecure()
+    reader.run_on(1, "sudo ./anchor.pyz install --insecure")
+    reader.run_on(1, f"{INSTALL} --log-level debug")
+    assert is_insecure()
+    assert "insecure" not in reader.run_on(1, f"cat {SETTINGS}")
+
+    reader.run("scp -r secure/node1 host1:")
+    reader.run_on(1, f"{INSTALL} --secure node1 --secure-mode permissive")
+    assert not is_insecure()
+    reader.run("./anchor.pyz ready --wait 2m")
+    assert "--secure-mode strict" in refusal(site, reader, f"ssh host1 {INSTALL} --secure node1")
+    reader.run("./anchor.pyz secure renew ./secure\nscp -r secure/node1 host1:")
+    renewal = reader.run_on(1, f"{INSTALL} --secure node1 --secure-mode permissive")
+    assert ("copied the certificates" in renewal, "restarted" in renewal) == (True, False)
+
+
+def test_a_secure_cluster_needs_no_flag_and_stays_secure(site):
+    reader = Reader(site)
+    assert [reader.run(command) for command in readme_commands()][-1] == "OK\n"
+    prepare(reader)
+
+    reader.run_on(3, f"echo 'history = 604800' | sudo tee -a {SETTINGS}")
+    errors = refusal(site, reader, f"bash upgrade.sh new/anchor.pyz {HOSTS}")
+    assert "history = 604800: must be a number with a unit" in errors
+    reader.run_on(3, f"sudo sed -i /^history/d {SETTINGS}")
+    roll(site, reader, "new/anchor.pyz", "--insecure")
+    assert "ANCHOR_INSECURE" not in reader.run_on(1, "sudo systemctl cat anchor")
+
+    reader.run_on(1, f"sudo sed -i.good /^secure/d {SETTINGS}")
+    errors = refusal(site, reader, f"ssh host1 {INSTALL} --host 127.0.0.1")
+    assert "this data has required TLS" in errors
+    reader.run_on(1, f"sudo mv {SETTINGS}.good {SETTINGS}")
+    roll(site, reader, "./anchor.pyz")
