@@ -1,20 +1,22 @@
-"""Issuers in a cluster that has a member of 0.9.0 or 0.10.0, or goes back to that release."""
+"""Issuers in a cluster that has a member of 0.9.0 to 0.11.0, or goes back to that release."""
 
 import json
+import time
 
 import pytest
 
-from tests.cluster.harness.secure import make_secure, request_as
+from tests.cluster.harness.secure import make_secure, new_token, request_as
 from tests.cluster.processes import Cluster
 from tests.diagnostics.doctor.fixing import wait_for
 from tests.released.running import restart, run_subcommand
-from tests.released.versions import VERSION_0_9, VERSION_0_10
+from tests.released.versions import RELEASED, VERSION_0_9, VERSION_0_10
 from tests.security.issuer_server import running_issuer
 from tests.security.issuers import FakeIssuer
 from tests.security.pki import create_pki
 from tests.support.waiting import eventually
 
 CORP = FakeIssuer()
+VERSION_0_11 = RELEASED[10]
 
 
 @pytest.mark.parametrize("released", [VERSION_0_9], ids=str)
@@ -173,3 +175,38 @@ def test_an_old_member_rejects_a_long_subject_but_keeps_what_it_has_written(
         assert old.request("POST", f"/sessions/{session}/keepalive")[0] == 200
     assert old.request("GET", "/snapshot")[0] == 200
     anchor(old, "user", "remove", user)
+
+
+@pytest.mark.parametrize("released", [VERSION_0_11], ids=str)
+def test_an_old_member_ignores_a_block_keeps_it_and_can_lift_it(tmp_path, mixed, anchor):
+    new, old = mixed.nodes
+    keys = f"--keys={tmp_path / 'keys.json'}"
+    anchor(new, "issuer", "add", "corp", CORP.url, "--audience=anchor", keys)
+    anchor(new, "user", "grant", "corp/ops", "--admin")
+    for name, node in ("ann", new), ("bob", new), ("cy", old):
+        anchor(node, "user", "remove", f"corp:{name}")
+    ann, bob, cy = (
+        CORP.token(sub=name, groups=["ops"], iat=int(time.time()) + 5)
+        for name in ("ann", "bob", "cy")
+    )
+    expect_statuses(mixed, ann, [401, 200])
+    assert "blocked" not in anchor(old, "user", "list")
+    assert "use an upgraded node" in anchor(old, "user", "unblock", "corp:ann", code=3)
+    anchor(old, "user", "grant", "corp:bob", "--state")
+    assert old.request("GET", "/snapshot")[0] == 200
+
+    restart(old, None)
+    mixed.wait_until_healthy()
+    for token, status in (ann, 401), (bob, 200), (cy, 200):
+        expect_statuses(mixed, token, [status, status])
+    assert json.loads(old.request("GET", "/users")[2])["blocked"] == ["corp:ann"]
+
+
+@pytest.mark.parametrize("released", [VERSION_0_11], ids=str)
+def test_bench_lets_no_old_member_choose_a_prefix(tmp_path, mixed):
+    old = mixed.nodes[1]
+    (token := tmp_path / "token").write_text(new_token(old, "shop", "shop/")["token"])
+    connection = f"--endpoints=127.0.0.1:{old.http_port}", f"--ca={tmp_path / 'secure/ca.crt'}"
+    done = run_subcommand(None, "bench", "--dry-run", *connection, f"--token-file={token}")
+    assert (done.returncode, done.stdout) == (1, b"")
+    assert b"no permission to write" in done.stderr
