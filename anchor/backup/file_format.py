@@ -60,6 +60,8 @@ class BackupHeader:
     ``created`` is an RFC 3339 time in UTC. ``digest`` is the state machine's, in hexadecimal.
     ``compacted`` is the compaction revision of the original state, which a replay of later entries
     needs. It and ``revision`` are None in the backups of earlier releases.
+    ``requires_tls`` is whether the node's directory had the marker of
+    :mod:`anchor.security.tls_marker`, or None up to release 0.11.0.
     """
 
     cluster_id: str
@@ -73,6 +75,7 @@ class BackupHeader:
     version: str
     revision: int | None = None
     compacted: int | None = None
+    requires_tls: bool | None = None
 
     def encode(self) -> bytes:
         """Return the content of part ``H``."""
@@ -89,6 +92,8 @@ class BackupHeader:
         }
         if self.revision is not None:
             fields |= {"revision": self.revision, "compacted": self.compacted}
+        if self.requires_tls is not None:
+            fields["requires_tls"] = self.requires_tls
         return json.dumps(fields, sort_keys=True).encode()
 
     @classmethod
@@ -108,6 +113,7 @@ class BackupHeader:
                 str(fields["version"]),
                 _optional_number(fields.get("revision")),
                 _optional_number(fields.get("compacted")),
+                bool(fields["requires_tls"]) if "requires_tls" in fields else None,
             )
         except (AttributeError, KeyError, OverflowError, RecursionError, TypeError) as error:
             raise ValueError(f"not a header: {error!r}") from None

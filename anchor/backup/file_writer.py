@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.backup.file_format import BackupHeader, encode_backup
@@ -51,10 +52,17 @@ class Backup:
     """
 
     def __init__(
-        self, state: RocksState, identity: Identity, *, created: str, version: str
+        self,
+        state: RocksState,
+        identity: Identity,
+        *,
+        created: str,
+        version: str,
+        requires_tls: bool,
     ) -> None:
         self._view = StateView(state)
-        self.header = backup_header(self._view, identity, created, version)
+        header = backup_header(self._view, identity, created, version)
+        self.header = replace(header, requires_tls=requires_tls)
         self._chunks: Iterator[bytes] | None = encode_backup(
             self.header, records_without_history(self._view)
         )

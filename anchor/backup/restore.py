@@ -8,6 +8,9 @@ new, so members of the original cluster are rejected.
 The state is written as a second generation beside the new directory's empty one. Once the whole
 backup is verified, one synced batch makes it live. A crash therefore leaves either a complete
 directory or a new one without a cluster, whose partial state is deleted at the next open.
+
+The data of a cluster that required TLS gets the marker of :mod:`anchor.security.tls_marker` before
+that batch, so that no crash leaves a directory that starts without TLS.
 """
 
 from __future__ import annotations
@@ -21,10 +24,19 @@ from anchor.backup.file_format import BackupError
 from anchor.backup.new_history import Inherited, inherited_from, new_cluster_entries
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.fsm import (
+    ACCESS_PREFIX,
     FsmError,
     StateMachine,
 )
+from anchor.fsm.encoding.records import (
+    ACCESS_VERSION_KEY,
+    decode_access_version,
+    encode_access,
+    encode_access_version,
+)
 from anchor.raft import Configuration, HardState, Member, SnapshotMetadata
+from anchor.security.tls_marker import set_requires_tls
+from anchor.security.users import ENTERED
 from anchor.settings import LOCK_FILE
 from anchor.storage import inspection
 from anchor.storage.directory import MARK_FILE, RAFT_DATABASE, STATE, DataDirectory, generation_path
@@ -39,7 +51,7 @@ from anchor.storage.torn_tails import without_torn_tails
 from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Mapping
     from pathlib import Path
 
     from anchor.backup.file_format import BackupHeader, BackupReader
@@ -69,8 +81,15 @@ class _Source:
     write: Callable[[RocksState], None]
 
 
-def restore(backup: BackupReader, path: Path, initial: InitialMember) -> None:
+def restore(
+    backup: BackupReader,
+    path: Path,
+    initial: InitialMember,
+    revocations: Mapping[bytes, bytes] | None = None,
+) -> None:
     """Restore a backup to ``path``, which must be empty or missing. Blocking.
+
+    ``revocations`` are changes to its access records, as for ``change_access``.
 
     Raises a StorageError, or a BackupError if the backup is at fault. The directory then belongs to
     no cluster, and the restore can be retried.
@@ -80,6 +99,8 @@ def restore(backup: BackupReader, path: Path, initial: InitialMember) -> None:
     def write(state: RocksState) -> None:
         for batch in backup.batches():
             state.write(dict(batch))
+        if revocations:
+            change_access(state, revocations)
 
     restore_state(backup.name, backup.header, write, path, initial)
 
@@ -105,6 +126,23 @@ def restore_state(
             directory.create_snapshot()
     except OSError as error:
         raise StorageError(f"{error.filename or path}: {error.strerror}") from None
+
+
+def change_access(state: RocksState, changes: Mapping[bytes, bytes]) -> None:
+    """Write access records by name. An empty record deletes one."""
+    record = state.get(ACCESS_VERSION_KEY)
+    version = decode_access_version(record) if record else 0
+    writes = {
+        ACCESS_PREFIX + name: encode_access(each) if each else None
+        for name, each in changes.items()
+    }
+    # A node takes the version 0 to mean that there are no records.
+    state.write(writes | {ACCESS_VERSION_KEY: encode_access_version(version + 1)})
+
+
+def has_had_tls(access_names: Iterable[bytes]) -> bool:
+    """Return whether a node with TLS has ever registered an administrator's token."""
+    return any(name.startswith(ENTERED) for name in access_names)
 
 
 def check_protocol(backup: BackupReader) -> None:
@@ -153,8 +191,9 @@ def _restore(backup: _Source, path: Path, initial: InitialMember, incarnation: i
             _check_new(path, database)
             shutil.rmtree(generation, ignore_errors=True)
             try:
-                inherited = _write_state(backup, generation)
+                inherited, requires_tls = _write_state(backup, generation)
                 sync_directory(path / STATE)
+                set_requires_tls(path, is_required=requires_tls)
             except BaseException:
                 shutil.rmtree(generation, ignore_errors=True)
                 raise
@@ -163,8 +202,11 @@ def _restore(backup: _Source, path: Path, initial: InitialMember, incarnation: i
         lock.release()
 
 
-def _write_state(backup: _Source, path: Path) -> Inherited:
-    """Write and flush all records, and check the resulting state against the header."""
+def _write_state(backup: _Source, path: Path) -> tuple[Inherited, bool]:
+    """Write and flush all records, and check the resulting state against the header.
+
+    Also return whether the data requires TLS.
+    """
     header = backup.header
     with closing(BulkState(path, header.configuration.protocol_version)) as state:
         backup.write(state)
@@ -174,6 +216,9 @@ def _write_state(backup: _Source, path: Path) -> Inherited:
             if machine.configuration is not None:
                 Configuration.decode(machine.configuration)
             inherited = inherited_from(machine, state)
+            requires_tls = header.requires_tls
+            if requires_tls is None:
+                requires_tls = has_had_tls(machine.access())
         except (FsmError, ValueError) as error:
             raise BackupError(
                 f"{backup.name}: this version cannot read its state: {error}"
@@ -181,7 +226,7 @@ def _write_state(backup: _Source, path: Path) -> Inherited:
         actual = (machine.applied_index, machine.applied_term, machine.digest.hex())
     if actual != (header.last_included_index, header.last_included_term, header.digest):
         raise BackupError(f"{backup.name}: its state does not match its header")
-    return inherited
+    return inherited, requires_tls
 
 
 def _start_log(

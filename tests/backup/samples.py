@@ -65,7 +65,9 @@ def follower(path: Path, node_id: str = "node1", last_index: int = 20) -> None:
 
 def backup_of(directory: DataDirectory) -> Backup:
     """Start a backup."""
-    return Backup(directory.state, directory.identity, created="now", version="0")
+    return Backup(
+        directory.state, directory.identity, created="now", version="0", requires_tls=False
+    )
 
 
 def drained(backup: Backup) -> bytes:

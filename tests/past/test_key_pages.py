@@ -205,6 +205,7 @@ def test_etcd(page, shell, admin):
     page.run("save anchor.db")
     restore = page.take("etcdutl snapshot restore").partition(" --name")[0]  # as a single member
     shell.run(restore)
+    page.omit("Moving from anchor to etcd")  # tests/etcd/snapshot runs the remaining steps
     with running_etcd(shell.directory / "var/lib/etcd") as etcd:
         plain = f"env -u ETCDCTL_USER -u ETCDCTL_CACERT etcdctl --endpoints {etcd.address}"
         old = {"etcdctl --endpoints old:2379": plain}

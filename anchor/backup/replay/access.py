@@ -22,22 +22,22 @@ from anchor.backup.replay.access_choice import (
     CHOSEN_FOR,
     RISK,
     Timeline,
+    changes_between,
     decide_access,
     saved,
 )
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.catalog import LATEST, index_of, point_of
 from anchor.backup.replay.lineage import Lineage
+from anchor.backup.restore import change_access, has_had_tls
 from anchor.fsm import ACCESS_PREFIX, MalformedPayloadError, SetAccess, decode_batch
 from anchor.fsm.encoding.records import (
     ACCESS_VERSION_KEY,
     decode_access,
     decode_access_version,
-    encode_access,
-    encode_access_version,
 )
 from anchor.raft import EntryKind
-from anchor.security.users import ENTERED, IDENTITY, TOKEN
+from anchor.security.users import ENTERED, IDENTITY, OPEN, TOKEN
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -55,7 +55,39 @@ FIRST_BACKUP_MS = 60_000  # a timeline starts its first backup within this time
 def read_access(archive: Archive, catalog: Catalog, state: ScratchState) -> AccessChoice:
     """Read what followed a state of this timeline. Anything unreadable causes a warning."""
     at_point = saved(state.machine.access())
-    own = Timeline(catalog.cluster, at_point, _own_end(archive, catalog, state))
+    access = _choice(archive, catalog, at_point, _own_end(archive, catalog, state))
+    for warning in access.warnings:
+        archive.warn(warning)
+    return access
+
+
+def read_access_after(archive: Archive, catalog: Catalog, backup: FullBackup) -> AccessChoice:
+    """Like ``read_access``, for the state of a full backup. Raises UnusableError for that one."""
+    records, index = _records_in(archive, backup)
+    backups = [*_later_backups(catalog, backup, index, point_of(backup).time_ms), backup]
+    end = _end_from_backups(archive, catalog, backups, index)
+    return _choice(archive, catalog, saved(records), saved(records) if end is None else end)
+
+
+def requires_tls_at_end(archive: Archive, access: AccessChoice) -> bool:
+    """Return whether the cluster that has the latest records may have required TLS in the end.
+
+    Its newest backup tells, unless a node has started or stopped using TLS since then. In that
+    case the archive does not show the node's mode, so this assumes the strict one.
+    """
+    catalog = next(each for each in archive.all_catalogs if each.cluster == access.latest_cluster)
+    headers = map(archive.header, _newest_first(catalog.bases, catalog.ordinary_backups))
+    header = next(filter(None, headers), None)
+    if header is None or header.requires_tls is None:
+        return has_had_tls(access.latest)
+    if header.requires_tls or not has_had_tls(access.latest):
+        return header.requires_tls
+    updates = _updates(archive, catalog, header.last_included_index + 1)
+    return any(name.startswith((ENTERED, OPEN)) for each in updates for name, _ in each.changes)
+
+
+def _choice(archive: Archive, catalog: Catalog, at_point: Records, end: Records) -> AccessChoice:
+    own = Timeline(catalog.cluster, at_point, end)
     lineage = Lineage(archive.all_catalogs, time.time() * 1000)
     successors = lineage.successors(catalog)
     later = dict(_later_timelines(archive, catalog, at_point, successors))
@@ -65,10 +97,7 @@ def read_access(archive: Archive, catalog: Catalog, state: ScratchState) -> Acce
     candidates = lineage.candidates([*timelines], LATEST)
     # Reinstalled hosts form an empty cluster, which shares only the admin token with this one.
     current = [timelines[each] for each in candidates if not each.is_empty]
-    access = decide_access(own, [*later.values()], newest, current)
-    for warning in access.warnings:
-        archive.warn(warning)
-    return access
+    return decide_access(own, [*later.values()], newest, current)
 
 
 def replace_access(state: ScratchState, records: Records, choice: bytes) -> None:
@@ -76,13 +105,8 @@ def replace_access(state: ScratchState, records: Records, choice: bytes) -> None
     before = saved(state.machine.access())
     if records:
         records = records | {CHOSEN_FOR: choice}
-    if records == before:
-        return
-    changes: dict[bytes, bytes | None] = {ACCESS_PREFIX + name: None for name in before}
-    changes |= {ACCESS_PREFIX + name: encode_access(record) for name, record in records.items()}
-    # A node takes the version 0 to mean that there are no records.
-    changes[ACCESS_VERSION_KEY] = encode_access_version(state.machine.access_version + 1)
-    state.store.write(changes)
+    if records != before:
+        change_access(state.store, changes_between(before, records))
 
 
 def _later_timelines(
@@ -114,14 +138,19 @@ def _own_end(archive: Archive, catalog: Catalog, state: ScratchState) -> Records
     """Return the last records of the state's own timeline."""
     machine, time_ms = state.machine, state.point.time_ms
     index = machine.applied_index  # its entry may have been applied in part
-    backups = _newest_first(
-        [each for each in catalog.bases if index_of(each) >= index and each != state.backup],
-        [each for each in catalog.ordinary_backups if point_of(each).time_ms > time_ms],
-    )
+    backups = _later_backups(catalog, state.backup, index, time_ms)
     if (end := _end_from_backups(archive, catalog, backups, index)) is not None:
         return end
     updates = _updates(archive, catalog, max(index, state.header.last_included_index + 1))
     return _updated(machine.access(), machine.access_version, updates)
+
+
+def _later_backups(catalog: Catalog, own: FullBackup, index: int, time_ms: int) -> list[FullBackup]:
+    """Return the backups that may follow a state, newest first."""
+    return _newest_first(
+        [each for each in catalog.bases if index_of(each) >= index and each != own],
+        [each for each in catalog.ordinary_backups if point_of(each).time_ms > time_ms],
+    )
 
 
 def _newest_first(bases: list[FullBackup], ordinary: list[FullBackup]) -> list[FullBackup]:

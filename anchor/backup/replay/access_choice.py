@@ -11,7 +11,8 @@ record that neither the successor nor the restored point has is always left out,
 an intruder's.
 
 A relative that may have run at the same time, such as a rehearsal, grants nothing. A token or
-certificate that any of them has revoked stays revoked, even among the old records.
+certificate that any of them has revoked stays revoked, even among the old records. So does the
+block of a removed user's name, unless the newest timeline knows of that removal and has lifted it.
 The old records also lack an issuer that was removed later, or that has lost a pinned key.
 
 All other records are opaque here. Those that describe the running cluster (alarms, permissive
@@ -29,7 +30,7 @@ from anchor.backup.locations.backups import short_id
 from anchor.backup.timelines import cluster_of
 from anchor.fsm import ACCESS_PREFIX
 from anchor.fsm.encoding.records import UNSAVED_ACCESS_PREFIX
-from anchor.security.users import ENTERED, REMOVED, TOKEN, Accounts, issuer_removal
+from anchor.security.users import BLOCKED, ENTERED, REMOVED, TOKEN, USER, Accounts, issuer_removal
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -99,6 +100,8 @@ def decide_access(
             )
         latest = merged
     old = saved(at_point | revocations | _issuer_revocations(at_point, latest))
+    blocks = _standing_blocks((own, *later), newest)
+    old, latest = _with_blocks(old, blocks), _with_blocks(latest, blocks)
     return AccessChoice(at_point, old, latest, newest.cluster, warnings)
 
 
@@ -117,6 +120,11 @@ def saved(records: Records) -> Records:
     return {name: each for name, each in records.items() if each and not name.startswith(unsaved)}
 
 
+def changes_between(first: Records, last: Records) -> Records:
+    """Return the changes that lead from ``first`` to ``last``."""
+    return {name: last.get(name, b"") for name, _ in first.items() ^ last.items()}
+
+
 def _continued(records: Records, successors: Iterable[Timeline]) -> Records:
     """Return the records after the changes of each successor."""
     for each in successors:
@@ -124,14 +132,8 @@ def _continued(records: Records, successors: Iterable[Timeline]) -> Records:
         if each.first.get(CHOSEN_FOR) in choices or not each.has_start:
             records = each.last
         else:
-            records = _with_changes(records, each.first, each.last)
+            records = saved(records | changes_between(each.first, each.last))
     return records
-
-
-def _with_changes(records: Records, first: Records, last: Records) -> Records:
-    """Apply the changes that have led from ``first`` to ``last``."""
-    changed = {name for name, _ in first.items() ^ last.items()}
-    return saved(records | {name: last.get(name, b"") for name in changed})
 
 
 def _revocations(first: Records, last: Records) -> Records:
@@ -142,6 +144,24 @@ def _revocations(first: Records, last: Records) -> Records:
         if name.startswith(ENTERED) and token not in last:
             changes |= {token: b"", name: record}  # or a node would register the token again
     return changes
+
+
+def _standing_blocks(timelines: Iterable[Timeline], newest: Timeline) -> Records:
+    """Return the records of the blocked names, except those that ``newest`` has unblocked."""
+    final, blocks = Accounts.load(0, newest.last), {}
+    for each in timelines:
+        accounts = Accounts.load(0, each.last)
+        for name in accounts.blocked_names():
+            if final.is_blocked(name) or final.removed_ms(name) < accounts.removed_ms(name):
+                blocks[BLOCKED + name.encode()] = each.last[BLOCKED + name.encode()]
+    return blocks
+
+
+def _with_blocks(records: Records, blocks: Records) -> Records:
+    """Block the names. A block has a user's identity, which may differ in these records."""
+    accounts = Accounts.load(0, records)
+    users = {USER + name.removeprefix(BLOCKED) for name in blocks} & records.keys()
+    return blocks | records | accounts.block_changes(dict.fromkeys(users, b""))
 
 
 def _issuer_revocations(at_point: Records, latest: Records) -> Records:

@@ -123,9 +123,7 @@ class Archive:
 
         With ``onward``, everything after the target is asked for too.
         """
-        for each in self.all_catalogs if len(self.all_catalogs) > 1 else ():
-            ends = {*each.ordinary_backups[:1], *each.ordinary_backups[-1:]}
-            each.ordinary_revisions = [h.revision or 0 for h in map(self._header, ends) if h]
+        self.read_ordinary_revisions()
         self._ignore_unused()
         if not self.restorable:
             names = ", ".join(each.cluster for each in self.catalogs)
@@ -139,6 +137,12 @@ class Archive:
             names = ", ".join(selector(each, self.all_catalogs) for each in others)
             self.warn(f"cluster {chosen.cluster} is used; --cluster-id selects another: {names}")
         return chosen
+
+    def read_ordinary_revisions(self) -> None:
+        """Complete the catalogs with the revisions that relate clusters without segments."""
+        for each in self.all_catalogs if len(self.all_catalogs) > 1 else ():
+            ends = {*each.ordinary_backups[:1], *each.ordinary_backups[-1:]}
+            each.ordinary_revisions = [h.revision or 0 for h in map(self.header, ends) if h]
 
     def _ignore_unused(self) -> None:
         """Drop the unused clusters, unless one is asked for or is the running one."""
@@ -222,7 +226,7 @@ class Archive:
         ):
             return
         headers = {
-            each: header for each in catalog.ordinary_backups if (header := self._header(each))
+            each: header for each in catalog.ordinary_backups if (header := self.header(each))
         }
         if len(choices := branches(catalog, headers, target, time.time() * 1000)) > 1:
             problem = (
@@ -231,7 +235,8 @@ class Archive:
             )
             raise AmbiguousError(problem, self._point_option, choices)
 
-    def _header(self, backup: FullBackup) -> BackupHeader | None:
+    def header(self, backup: FullBackup) -> BackupHeader | None:
+        """Return a backup's header, or None if the backup is unusable."""
         with suppress(UnusableError), self.open_backup(backup) as reader:
             return reader.header
         return None

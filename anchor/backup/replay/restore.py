@@ -7,7 +7,12 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from anchor.backup.replay.access import read_access, replace_access
+from anchor.backup.replay.access import (
+    read_access,
+    read_access_after,
+    replace_access,
+    requires_tls_at_end,
+)
 from anchor.backup.replay.access_choice import chosen_for
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.rebuild import state_at
@@ -27,6 +32,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.backup.file_format import BackupHeader
+    from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.access_choice import AccessChoice, Records
     from anchor.backup.replay.archive import Archive
     from anchor.backup.replay.catalog import Catalog, RestorePoint, Target
@@ -44,8 +50,23 @@ class Restored:
     cluster_id: str
     backup: str
     point: RestorePoint
-    has_users: bool
     revoked_tokens: int
+
+
+@dataclass(frozen=True, slots=True)
+class Sequel:
+    """What an archive shows about the time after one of its full backups."""
+
+    access: AccessChoice
+    used_revision: int
+    requires_tls: bool
+
+
+def read_sequel(archive: Archive, catalog: Catalog, backup: FullBackup) -> Sequel:
+    """Read what the restore of this one backup must not undo."""
+    archive.read_ordinary_revisions()
+    access = read_access_after(archive, catalog, backup)
+    return Sequel(access, used_revision(archive, catalog), requires_tls_at_end(archive, access))
 
 
 def restore_archive(
@@ -71,10 +92,12 @@ def restore_archive(
         replace_access(state, records, chosen_for(initial.cluster_id, latest))
         used = used_revision(archive, catalog)
         initial = replace(initial, used_revision=max(used, initial.used_revision))
-        name = state.backup.name
-        restore_state(name, _header_of(state), lambda new: _copy(state, new), path, initial)
+        name, header = state.backup.name, _header_of(state)
+        if requires_tls_at_end(archive, access):
+            header = replace(header, requires_tls=True)
+        restore_state(name, header, lambda new: _copy(state, new), path, initial)
         revoked = sum(each.startswith(TOKEN) for each in access.at_point.keys() - records.keys())
-        return Restored(state.header.cluster_id, name, state.point, bool(records), revoked)
+        return Restored(state.header.cluster_id, name, state.point, revoked)
 
 
 def used_revision(archive: Archive, own: Catalog) -> int:

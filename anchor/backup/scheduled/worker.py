@@ -34,6 +34,7 @@ from anchor.backup.scheduled.verified_write import (
     upload,
     write_file,
 )
+from anchor.security.tls_marker import requires_tls
 from anchor.storage.errors import StorageError
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
@@ -124,7 +125,13 @@ def _opened_backup(task: Task) -> Iterator[Backup]:
     state = RocksState(path, read_only=True)
     identity = Identity(task.node_id, 0, task.cluster_id)
     try:
-        backup = Backup(state, identity, created=task.created, version=task.version)
+        backup = Backup(
+            state,
+            identity,
+            created=task.created,
+            version=task.version,
+            requires_tls=requires_tls(Path(task.data_directory)),
+        )
         with contextlib.closing(backup):
             yield backup
     finally:

@@ -15,15 +15,17 @@ from itertools import chain
 from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.backup.file_format import MAGIC, BackupReader
-from anchor.backup.locations import age, open_location
+from anchor.backup.locations import LocationError, age, open_location
 from anchor.backup.locations.interface import CHUNK_BYTES
+from anchor.backup.replay.access_choice import changes_between
 from anchor.backup.replay.archive import Archive
 from anchor.backup.replay.catalog import list_catalogs
 from anchor.backup.replay.downloads import RetryingLocation
-from anchor.backup.replay.restore import used_revision
+from anchor.backup.replay.restore import read_sequel
 from anchor.backup.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot
 from anchor.cli.archive.unpacking import GZIP_MAGIC, ZIP_MAGIC, unpacked
+from anchor.cli.archive.users import choose_records
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import table
 from anchor.cli.terminal.progress import Progress
@@ -33,6 +35,7 @@ from anchor.client.http.connections import Request
 from anchor.conventions.text import counted, printable
 from anchor.conventions.units import format_size
 from anchor.etcd.snapshot.bbolt import HEAD_BYTES, is_bbolt
+from anchor.security.tls_marker import requires_tls
 from anchor.storage.errors import StorageError
 
 if TYPE_CHECKING:
@@ -41,6 +44,7 @@ if TYPE_CHECKING:
 
     from _typeshed import WriteableBuffer
 
+    from anchor.backup.replay.restore import Sequel
     from anchor.client import Client
     from anchor.settings import Settings
 
@@ -88,7 +92,7 @@ def describe_or_restore(  # noqa: PLR0913 - the options of two subcommands
     *,
     as_json: bool,
     needs_hash: bool,
-    identity: Path | None,
+    sequel: Sequel | None,
 ) -> None:
     """Restore a backup or an etcd snapshot for a node's ``settings``, or else describe it."""
     head = stream.read(HEAD_BYTES)
@@ -108,7 +112,7 @@ def describe_or_restore(  # noqa: PLR0913 - the options of two subcommands
         member = initial_member(settings)
         etcd_snapshot.restore(stream, file, settings, member, needs_hash=needs_hash)
     else:
-        _restore(read, file_size(stream), file, settings, identity)
+        _restore(read, file_size(stream), file, settings, sequel)
 
 
 def _describe(
@@ -150,35 +154,51 @@ def _restore(
     size_bytes: int | None,
     file: Path | str,
     settings: Settings,
-    identity: Path | None,
+    sequel: Sequel | None,
 ) -> None:
-    member = replace(initial_member(settings), used_revision=_used_revision_beside(file, identity))
+    member, revocations = initial_member(settings), {}
+    if sequel is not None:
+        member = replace(member, used_revision=sequel.used_revision)
+        revocations = changes_between(sequel.access.at_point, choose_records(sequel.access, "old"))
     with Progress("restoring", size_bytes) as progress:
         backup = BackupReader(_counting_reader(read, progress), file)
-        restore(backup, settings.directory, member)
-    origin = f"as of entry {backup.header.last_included_index}"
-    print_restored(settings, member, origin, has_users=backup.has_users)
+        if sequel is not None and sequel.requires_tls:
+            backup.header = replace(backup.header, requires_tls=True)
+        restore(backup, settings.directory, member, revocations)
+    print_restored(settings, member, f"as of entry {backup.header.last_included_index}")
+    if revocations:
+        print("What the later backups show as revoked stays revoked.")
     if backup.has_users:
-        print("Users, tokens and issuers were restored, even if you have removed them since;")
+        print("Users, tokens and issuers that you have removed since may be back;")
         print("check 'token list', 'user list' and 'issuer list'.")
 
 
-def _used_revision_beside(file: Path | str, identity: Path | None) -> int:
-    """Return the highest revision that the location of a scheduled backup shows, or else 0."""
+def read_sequel_beside(file: Path | str, identity: Path | None) -> Sequel | None:
+    """Read what followed a scheduled backup in its location. Return None for any other file."""
+    if not isinstance(file, str) and not file.name.startswith("anchor-"):
+        file = file.resolve()  # a link such as latest.backup
     address, name = file.rsplit("/", 1) if isinstance(file, str) else (file.parent, file.name)
     if not name.startswith("anchor-"):
-        return 0
+        return None
     identities = age.load_identities(identity) if identity else ()
     try:
         location = open_location(address)
-        catalogs = list_catalogs(location)
-        for own in catalogs:
-            if any(backup.name == name for backup in own.backups):
-                archive = Archive(location, identities, catalogs=catalogs, on_wait=print_error)
-                return used_revision(archive, own)
-    except StorageError as error:
-        print_error(f"warning: the revisions of later backups are unknown: {error}")
-    return 0
+        catalogs = list_catalogs(
+            RetryingLocation(location, print_error) if isinstance(file, str) else location
+        )
+        listed = [(own, each) for own in catalogs for each in own.backups if each.name == name]
+        if not listed:
+            return None
+        archive = Archive(location, identities, catalogs=catalogs, on_wait=print_error)
+        sequel = read_sequel(archive, *listed[0])
+    except LocationError as error:
+        raise StorageError(
+            f"cannot read what was revoked after this backup: {error}; to restore it without the "
+            "later revocations, copy it to another directory"
+        ) from None
+    for warning in archive.warnings:
+        print_error(f"warning: {warning}")
+    return sequel
 
 
 def initial_member(settings: Settings) -> InitialMember:
@@ -187,9 +207,7 @@ def initial_member(settings: Settings) -> InitialMember:
     return InitialMember(settings.node_id, settings.address, settings.http_address, cluster_id)
 
 
-def print_restored(
-    settings: Settings, member: InitialMember, origin: str, *, has_users: bool
-) -> None:
+def print_restored(settings: Settings, member: InitialMember, origin: str) -> None:
     """Print what a restore has created, and how to start it."""
     print(
         f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
@@ -198,9 +216,12 @@ def print_restored(
         "directories.",
         flush=True,
     )
-    if has_users:
-        risk = "anyone can read and write the keys"
-        print(f"If the nodes had --secure, pass it again: otherwise {risk}.", flush=True)
+    if requires_tls(settings.directory):
+        print(
+            "The cluster used TLS, so this node starts only with --secure. To serve the data "
+            "without TLS instead, pass --insecure.",
+            flush=True,
+        )
 
 
 def _counting_reader(read: Callable[[int], bytes], progress: Progress) -> Callable[[int], bytes]:

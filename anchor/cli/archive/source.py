@@ -217,7 +217,7 @@ def restore(
     with open_archive(options, progress.add) as archive, progress:
         restored = restore_archive(archive, target, settings.directory, member, choose)
     origin = f"of cluster {restored.cluster_id} as of {restored.point}"
-    print_restored(settings, member, origin, has_users=restored.has_users)
+    print_restored(settings, member, origin)
     if restored.revoked_tokens:
         revoked = counted(restored.revoked_tokens, "token that was", "tokens that were")
         print(f"The users were restored without {revoked} revoked later in the archive.")

@@ -14,6 +14,7 @@ from anchor.security.issuers import key_ids
 from anchor.security.permissions import ALL_KEYS, is_single_key, prefix_range
 from anchor.security.users import (
     AUTH_ENABLED,
+    BLOCKED,
     ENTERED,
     FORMER_ISSUER,
     IDENTITY,
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 
 _KNOWN_RECORDS = (
     USER, IDENTITY, REMOVED, ROLE, TOKEN, ENTERED, AUTH_ENABLED, IMPLIED_ROOT,
-    ISSUER, FORMER_ISSUER,
+    ISSUER, FORMER_ISSUER, BLOCKED,
 )  # fmt: skip
 
 
@@ -75,6 +76,10 @@ def describe_changes(old: Records, new: Records) -> list[str]:
         changes = "; ".join(_user_changes(before, after, name))
         if changes:
             lines.append(f"user {name}: {changes}")
+    lines += [
+        f"name {name}: {'blocked' if after.is_blocked(name) else 'unblocked'}"
+        for name in sorted({*before.blocked_names()} ^ {*after.blocked_names()})
+    ]
     for name in sorted({*before.roles, *after.roles}):
         grants = (_grants(e.roles[name]) if name in e.roles else None for e in (before, after))
         if changes := "; ".join(_grant_changes(*grants)):

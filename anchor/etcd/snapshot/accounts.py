@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from anchor.etcd.errors import EtcdError
@@ -40,21 +40,34 @@ class MappedAccounts:
     roles: dict[str, Permissions] = field(default_factory=dict)
     omitted: list[str] = field(default_factory=list)
     is_root_implied: bool = False
+    is_auth_enabled: bool = False
+
+    @property
+    def is_root_locked_out(self) -> bool:
+        """Whether clients must log in, but the user root has no password."""
+        return self.is_auth_enabled and not self.users.get(ROOT, User()).has_password
 
     def records(self) -> dict[bytes, bytes]:
         """Return the access records by name."""
         users = {USER + name.encode(): user.encode() for name, user in self.users.items()}
         roles = {ROLE + name.encode(): encode_role(role) for name, role in self.roles.items()}
-        return users | roles | ({IMPLIED_ROOT: b"{}"} if self.is_root_implied else {})
+        implied = {IMPLIED_ROOT: b"{}"} if self.is_root_implied else {}
+        auth = Accounts().with_auth(enabled=self.is_auth_enabled)
+        return users | roles | implied | {name: each for name, each in auth.items() if each}
 
 
-def map_accounts(users: Iterable[pb.User], roles: Iterable[pb.Role]) -> MappedAccounts:
+def map_accounts(
+    users: Iterable[pb.User], roles: Iterable[pb.Role], *, is_auth_enabled: bool = False
+) -> MappedAccounts:
     """Return the users and roles as if they had been created through the Auth service."""
-    accounts = MappedAccounts()
+    accounts = MappedAccounts(is_auth_enabled=is_auth_enabled)
     for role in roles:
         _add_role(accounts, role)
     for user in users:
         _add_user(accounts, user)
+    if accounts.is_root_locked_out and ROOT in accounts.users:
+        # Unlike ``NO_PASSWORD``, an empty hash lets an administrator set a password.
+        accounts.users[ROOT] = replace(accounts.users[ROOT], password="")
     return accounts
 
 

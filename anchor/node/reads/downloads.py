@@ -15,6 +15,7 @@ from anchor.conventions.points import format_time
 from anchor.node.reads.listing import EntryStream
 from anchor.node.reads.pinned_state import PinnedState
 from anchor.replica.errors import NoLeader, Overloaded, Stopping
+from anchor.security.tls_marker import requires_tls
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -57,7 +58,13 @@ class Downloads:
         """Start a backup of the currently applied state. Non-blocking; raises a NodeError."""
         self._check_capacity()
         directory = self._directory
-        backup = Backup(directory.state, directory.identity, created=_now(), version=self._version)
+        backup = Backup(
+            directory.state,
+            directory.identity,
+            created=_now(),
+            version=self._version,
+            requires_tls=requires_tls(directory.path),
+        )
         if not backup.header.last_included_index:
             backup.close()
             raise NoLeader("this node has not received any of the cluster's data yet")

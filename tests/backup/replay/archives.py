@@ -1,5 +1,6 @@
 """Builds archives with the real state machine and writers, but without a cluster."""
 
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from anchor.backup.file_format import encode_backup
@@ -42,9 +43,10 @@ class Archived(Original):
         changes = tuple((name.replace("_", "/").encode(), each) for name, each in records.items())
         self.execute(SetAccess(self.machine.access_version, changes))
 
-    def backup(self, *, continuous=True, records=None, node_id="old"):
+    def backup(self, *, continuous=True, records=None, node_id="old", requires_tls=None):
         machine = self.machine
         header = backup_header(self.store, Identity("old", 1, self.cluster_id), "", "test")
+        header = replace(header, requires_tls=requires_tls)
         position = Position(machine.applied_index, machine.revision, to_ms(self.now().time_us))
         name = backup_name(
             self.cluster_id,

@@ -91,5 +91,4 @@ def test_a_point_before_the_first_user_is_protected(old, restore):
     old.execute(SetAccess(0, ((b"user/root", b"{}"), (b"auth-enabled", b"{}"))))
     old.segment()
     assert restore(Target(2)) == {b"user/root", b"auth-enabled"}
-    assert restore.result.has_users
     assert read_access_version(restore.records) > 0

@@ -40,6 +40,7 @@ def test_each_kind_of_change_is_described():
         b"role/app": encode_role(Permissions(writes=(ALL_KEYS,))),
         b"token/02": Token("same").encode(),
         b"future/kind": b"{}",
+        b"blocked/corp:dan": b"{}",
     }
     assert users.describe_changes(old, new) == [
         "authentication: disabled",
@@ -47,6 +48,7 @@ def test_each_kind_of_change_is_described():
         "user bob: removed",
         "user carol: removed and added again; password changed; earlier certificates revoked",
         "user eve\\n: added; gains role app",
+        "name corp:dan: blocked",
         "role app: gains write all keys; loses read from b to x, read key a",
         "token of ann: 01 revoked",
         "token of same: 02 added",

@@ -79,7 +79,7 @@ def test_subcommands_ignore_overridden_or_unused_invalid_variables() -> None:
         ("dashboard --theme dark", {"ANCHOR_THEME": "pink"}),
         ("snapshot save f --timeout 3", {"ANCHOR_TIMEOUT": "x"}),
         ("recover --dir d --show", {"ANCHOR_DIR": "\0"}),
-        ("snapshot restore f --id a", {"ANCHOR_PEERS": "b", "ANCHOR_CLUSTER": "3"}),
+        ("snapshot restore f --id a", {"ANCHOR_LEARNER": "b", "ANCHOR_CLUSTER": "3"}),
     ):
         assert not isinstance(plan(line, **environ), UsageErrors)
 
@@ -169,7 +169,7 @@ def test_join_options_with_empty_peers_are_an_error(flag: str) -> None:
 
 def test_restore_warns_about_the_config_file_and_ignores_its_join_options(tmp_path: Path) -> None:
     path = tmp_path / "a.toml"
-    path.write_text('id = "a"\nrequest-timeout = 30\npeers = "nonsense"\nreplace-lost = true\n')
+    path.write_text('id = "a"\nrequest-timeout = 30\nlearner = "nonsense"\nreplace-lost = true\n')
     parsed = plan(f"snapshot restore f --config {path}")
     assert isinstance(parsed, RunSnapshot)
     assert len(parsed.warnings) == 1

@@ -121,7 +121,7 @@ def test_snapshot_restore_rejects_join_options_only_as_flags(tmp_path: Path, joi
     assert (settings.bootstrap_expect, settings.learner, settings.replace) == (0, False, False)
     parsed = plan("snapshot", "restore", "f", "--id=n7", ANCHOR_BOOTSTRAP_EXPECT="3")
     assert isinstance(parsed, RunSnapshot)
-    for flag in ("--bootstrap-expect=3", "--learner", "--replace"):
+    for flag in ("--learner", "--replace"):
         name = flag.split("=")[0]
         assert errors("snapshot", "restore", "f", "--id=n7", flag) == (
             f"{name}: a restore creates a new single-node cluster; remove this flag",
@@ -139,10 +139,10 @@ def test_all_snapshot_errors_are_reported_together() -> None:
         "--endpoints: does not apply to snapshot info",
     )
     assert errors("snapshot", "save", "f", "--json") == ("--json: does not apply to snapshot save",)
-    assert errors("snapshot", "restore", "--peers", "h:1", "--cluster", "3") == (
+    assert errors("snapshot", "restore", "--learner", "--cluster", "3") == (
         "snapshot restore: usage: snapshot restore FILE",
         "--cluster: restore the backup to one node, then join the others to it",
-        "--peers: a restore creates a new single-node cluster; remove this flag",
+        "--learner: a restore creates a new single-node cluster; remove this flag",
         "--id: is required; name this node, for example --id node1",
     )
 

@@ -17,10 +17,10 @@ RECIPE = (
 )
 
 
-def etcdctl(node, line):
+def etcdctl(node, line, typed=None):
     command = [program("etcdctl"), f"--endpoints={node.url}", *ETCDCTL_TIMEOUTS, *line.split()]
     done = subprocess.run(
-        command, capture_output=True, text=True, timeout=READY_SECONDS, check=False
+        command, input=typed, capture_output=True, text=True, timeout=READY_SECONDS, check=False
     )
     return done.stdout if done.returncode == 0 else f"failed: {done.stderr}"
 

@@ -159,7 +159,7 @@ def test_permissions_survive_restore_and_recovery(
         "snapshot", "restore", tmp_path / "f", *identity_flags, "--dir", node.directory
     )
     assert "check 'token list', 'user list' and 'issuer list'" in restored.stdout
-    assert "If the nodes had --secure, pass it again" in restored.stdout
+    assert "this node starts only with --secure" in restored.stdout
     members = f"{node.node_id}={node.address}"
     recovery = "recover", "--dir", node.directory, "--members", members, "--yes"
     for result in (restored, None):

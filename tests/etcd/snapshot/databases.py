@@ -32,9 +32,10 @@ def delete(revision, key):
     return revision_key(revision) + b"t", pb.KeyValue(key=key).SerializeToString()
 
 
-def snapshot(changes=(), *, leases=(), users=(), roles=(), compacted=0):
+def snapshot(changes=(), *, leases=(), users=(), roles=(), compacted=0, has_auth=False):
     """Return a snapshot with one leaf page, of any size, for each bucket."""
     buckets = {
+        **({b"auth": [(b"authEnabled", b"\1")]} if has_auth else {}),
         b"authRoles": [(each.name, each.SerializeToString()) for each in roles],
         b"authUsers": [(each.name, each.SerializeToString()) for each in users],
         b"key": changes,

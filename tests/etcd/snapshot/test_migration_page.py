@@ -10,7 +10,7 @@ import shlex
 import shutil
 import subprocess
 import textwrap
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -29,6 +29,7 @@ pytestmark = pytest.mark.system
 EVERYTHING = pb.RangeRequest(key=b"\0", range_end=b"\0")
 LEASE = 7
 HOSTS = {1: "127.0.0.11", 2: "127.0.0.12", 3: "127.0.0.13"}
+LOCALHOSTS = {1: "127.0.0.21", 2: "127.0.0.22", 3: "127.0.0.23"}
 # One CA signs RSA keys with the usual three profiles of etcd's operators.
 CREATE_CA = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca-key.pem -out ca.pem"
 ISSUE = r"""
@@ -118,6 +119,8 @@ def create_hosts(directory, old, peer_port, client_port):
             "--advertise host1": f"--advertise host{number}",
             "-urls https://host1": f"-urls https://host{number}",
             "-urls http://host1": f"-urls http://host{number}",
+            "localhost": LOCALHOSTS[number],
+            "user add root": "user add root:pw",
             "0.0.0.0": address,  # noqa: S104 - replaced, so that nothing listens there
         }
         home = directory / f"host{number}"
@@ -129,6 +132,12 @@ def fill(etcd):
     etcd.call(pb.LeaseGrantRequest(ID=LEASE, TTL=900))
     for key, lease in [(b"config", 0), (b"config", 0), (b"worker", LEASE)]:
         etcd.call(pb.PutRequest(key=key, value=b"v", lease=lease))
+
+
+def is_serving(address):
+    with Stubs(address) as server, suppress(EtcdError):
+        return bool(server.call(EVERYTHING).kvs)
+    return False
 
 
 def check_and_write(address, before):
@@ -145,9 +154,8 @@ def check_and_write(address, before):
 
 
 def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
-    save, info, restore = commands_under("Moving from etcd to anchor")
-    (start,) = commands_under("Starting a cluster on three hosts", "deploy.md")
-    save_back, restore_back, start_etcd = commands_under("Moving from anchor to etcd")
+    save, info, restore, start = commands_under("Moving from etcd to anchor")
+    save_back, restore_back, start_etcd, *enable_auth = commands_under("Moving from anchor to etcd")
     peer_port, client_port = free_ports(2)
 
     with running_etcd(tmp_path / "old") as old:
@@ -176,7 +184,17 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
             host.run(restore_back)
         for host, member in zip(hosts, etcd.nodes, strict=True):
             host.start_server(member, start_etcd)
-        check_and_write(f"{HOSTS[3]}:{client_port}", keys)
+        local = f"{LOCALHOSTS[3]}:{client_port}"
+        eventually("etcd serves", lambda: is_serving(local))
+        assert not is_serving(f"{HOSTS[3]}:{client_port}")
+        check_and_write(local, keys)
+        hosts[2].run_script(*enable_auth)
+        etcd.nodes[2].stop()
+        hosts[2].start_server(etcd.nodes[2], start_etcd.replace("localhost", "host3"))
+        eventually("etcd serves other hosts", etcd.nodes[2].status)
+        read = "etcdctl --endpoints host3:2379 get config"
+        assert "user name is empty" in hosts[0].error_of(read)
+        assert hosts[0].run(f"{read} --user root:pw") == "config\nnew\n"
 
 
 @pytest.fixture(scope="module")
@@ -193,7 +211,7 @@ def certificates(tmp_path_factory):
 @contextmanager
 def restored_with_certificates(directory, certificates):
     """Follow the move up to the restore, and yield the hosts and their nodes, not yet started."""
-    save, _, restore = commands_under("Moving from etcd to anchor")
+    save, _, restore, _ = commands_under("Moving from etcd to anchor")
     peer_port, client_port = free_ports(2)
     with running_etcd(directory / "old") as old:
         hosts = create_hosts(directory, old, peer_port, client_port)

@@ -10,6 +10,7 @@ import os
 import random
 import subprocess
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,12 +20,14 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from tests.cli.processes import run
+from tests.cluster.harness import passwords
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import Cluster
 from tests.etcd.servers import LOGIN_TIMEOUT, Stubs, program, running_etcd
 from tests.etcd.snapshot.databases import keys_of, restored_state, ttls_of
 from tests.formats.samples import run_workload
 from tests.security.pki import create_pki
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -124,11 +127,22 @@ def restored(file, directory, members, certificates=None):
             if certificates:
                 make_secure(node, certificates)
             node.start()
+        if not certificates:
+            disable_authentication(cluster)
         cluster.wait_until_healthy()
         yield result.stdout.decode(), cluster
     finally:
         print(cluster.logs())
         cluster.kill_all()
+
+
+def disable_authentication(cluster):
+    """Check that every node requires a login, and then open the cluster as root."""
+    for node in cluster.nodes:
+        read = partial(passwords.etcdctl, node, "get held/1")
+        eventually("it rejects a read", lambda read=read: "user name is empty" in read())
+    disable = partial(passwords.etcdctl, cluster.nodes[0], "--user=root:rootpassword auth disable")
+    eventually("the cluster is open", lambda: not disable().startswith("failed"))
 
 
 def client_of(node):
@@ -153,6 +167,7 @@ def test_three_nodes_continue_with_the_keys_revisions_and_leases_of_etcd(source,
     with restored(source.snapshot, tmp_path, 3) as (report, cluster):
         assert f"as of etcd's revision {source.keys.header.revision}." in report
         assert f"Restored {source.keys.count} keys, {len(source.leases)} lease" in report
+        assert "Authentication stays enabled." in report
         for node in cluster.nodes:
             with client_of(node) as server:
                 actual = server.call(EVERYTHING)
@@ -207,16 +222,13 @@ def test_users_keep_their_passwords_and_permissions(source, tmp_path):
         "Omitted the permission of the role 'app' from 'm' to 'p'",
         "Omitted the user 'admin'",
         "Omitted the role '.odd' of the user 'billing'",
-        "Warning",
     ]
-    assert "use --secure, or run `etcdctl auth enable` again" in report
 
 
 def test_info_describes_the_snapshot(source):
     fields = json.loads(run("snapshot", "info", str(source.snapshot), "--json").stdout)
     assert len(fields.pop("omitted")) == 4
-    (warning,) = fields.pop("warnings")
-    assert warning.startswith("etcd required authentication")
+    assert fields.pop("warnings") == []
     assert fields == {
         "format": "etcd",
         "revision": source.keys.header.revision,

@@ -12,6 +12,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.node.reads.downloads import MAX_BACKUPS
+from anchor.security.tls_marker import requires_tls
 from tests.cluster.harness.secure import make_secure, new_token, request_as, running_secure_cluster
 from tests.cluster.processes import Cluster, command
 from tests.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
@@ -175,6 +176,7 @@ def test_anchor_restores_tokens_ttls_and_locks(saved, tmp_path):
     flags = ["--id", node.node_id, "--dir", node.directory, "--host", node.host]
     flags += ["--port", node.port, "--http-port", node.http_port]
     run(*command(), "snapshot", "restore", saved.file, *flags)
+    assert requires_tls(node.directory)
     make_secure(node, saved.certificates)
     try:
         node.start()

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.commands.backups.restore_peers import peers_bootstrap_alone
 from anchor.cli.commands.dispatch import connect
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import Flags, read_flags, unknown_variables
@@ -27,7 +28,7 @@ from anchor.cli.options.options import (
     node_option,
     switch,
 )
-from anchor.cli.parse.actions import LocalPlan, Plan, RunNode, RunSubcommand
+from anchor.cli.parse.actions import LocalPlan, Plan, RunSubcommand
 from anchor.cli.parse.client_commands import connection_plan
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import Sources, client_sources, merge_sources
@@ -56,10 +57,11 @@ RESTORE_OPTIONS = (
     *INFO_OPTIONS,
 )  # fmt: skip
 SKIP_HASH_SWITCH = switch("skip-hash-check", "accept an etcd database that has no hash")
+SKIP_PEERS_SWITCH = switch("skip-peers-check", "restore on a node that its --peers do not list")
 
 # ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
 # configuration file, where they are meant for the node's later starts.
-JOIN_OPTIONS = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost", "rejoin")
+JOIN_OPTIONS = ("learner", "replace", "replace-lost", "rejoin")
 _SINGLE_NODE_OPTIONS = [
     each for each in NODE_OPTIONS if each.name not in {"cluster", *JOIN_OPTIONS}
 ]
@@ -71,7 +73,7 @@ _ACTIONS = {
     ),
     "restore": Syntax(
         (*_SINGLE_NODE_OPTIONS, *RESTORE_OPTIONS),
-        (SKIP_HASH_SWITCH,),
+        (SKIP_HASH_SWITCH, SKIP_PEERS_SWITCH),
         "restore a backup",
         takes_path=True,
     ),
@@ -91,6 +93,9 @@ class RunSnapshot(LocalPlan):
     """The connection options for ``save``."""
     settings: Settings | None = None
     """The settings of the node whose data directory ``restore`` creates."""
+    peers: tuple[str, ...] = ()
+    """The ``--peers`` of that node's later starts, unless they are not to be checked."""
+    bootstrap_expect: int = 0
     as_json: bool = False
     skip_hash_check: bool = False
     """Whether to accept an etcd database that has no hash."""
@@ -129,6 +134,13 @@ def run(plan: RunSnapshot) -> int:
 def _dispatch(plan: RunSnapshot) -> int:
     if plan.source is not None and is_standard_output(str(plan.file)) and sys.stdout.isatty():
         return fail("snapshot save", "a backup is binary; name a file or redirect it", USAGE)
+    if plan.settings and peers_bootstrap_alone(plan.settings, plan.peers, plan.bootstrap_expect):
+        problem = (
+            f"--peers {','.join(plan.peers)} does not list this node, {plan.settings.address}, so "
+            "those nodes would form an empty cluster; restore on one of them, or pass "
+            f"{SKIP_PEERS_SWITCH.flag} if they all have this node in their own --peers"
+        )
+        return fail("snapshot restore", problem, ERROR)
     if plan.archive is not None:
         return _run_on_archive(plan, plan.archive)
     from anchor.cli.archive import backup_file  # noqa: PLC0415 - loads RocksDB
@@ -143,6 +155,9 @@ def _dispatch(plan: RunSnapshot) -> int:
     with ExitStack() as resources:
         with service_user.for_backups(plan.file):  # on NFS, only root may be able to open it
             stream = resources.enter_context(backup_file.open_backup(plan.file, plan.identity))
+            sequel = (
+                backup_file.read_sequel_beside(plan.file, plan.identity) if plan.settings else None
+            )
         if plan.settings is not None:
             resources.enter_context(_restoring_to(plan.settings.directory))
         backup_file.describe_or_restore(
@@ -151,7 +166,7 @@ def _dispatch(plan: RunSnapshot) -> int:
             plan.settings,
             as_json=plan.as_json,
             needs_hash=not plan.skip_hash_check,
-            identity=plan.identity,
+            sequel=sequel,
         )
     return OK
 
@@ -209,8 +224,7 @@ def _parse(line: CommandLine) -> Plan:
         source = connection_plan("snapshot", sources)
         return line.usage_errors() if problems else replace(plan, source=source)
     if action == "restore":
-        node = _plan_restored_node(flags, line.environ, problems)
-        plan = replace(plan, settings=node.settings, warnings=node.warnings)
+        plan = _with_node(plan, flags, line.environ, problems)
     if operands:
         plan = _with_location(plan, operands[0], line.flags, problems)
     return line.usage_errors(plan.warnings) if problems else plan
@@ -233,12 +247,15 @@ def _read_action_flags(line: CommandLine, action: str) -> Flags:
     syntax = _ACTIONS[action]
     # A restore reads all node options, so that it can explain why it rejects some.
     options = (*NODE_OPTIONS, *RESTORE_OPTIONS) if action == "restore" else syntax.options
-    others = {JSON_SWITCH, SKIP_HASH_SWITCH} - {*syntax.switches}
+    others = {*_SYNTAX.switches} - {*syntax.switches}
     misplaced = inapplicable(f"snapshot {action}", *RESTORE_OPTIONS, *others)
     return read_flags(line.arguments, options, syntax.switches, line.problems, misplaced)
 
 
-def _plan_restored_node(flags: Flags, environ: Mapping[str, str], problems: list[str]) -> RunNode:
+def _with_node(
+    plan: RunSnapshot, flags: Flags, environ: Mapping[str, str], problems: list[str]
+) -> RunSnapshot:
+    """Complete the plan of ``snapshot restore`` with the settings of the node."""
     if "cluster" in flags.options:
         problems.append("--cluster: restore the backup to one node, then join the others to it")
     problems += [
@@ -248,9 +265,13 @@ def _plan_restored_node(flags: Flags, environ: Mapping[str, str], problems: list
     ]
     decided = {*flags.options, *JOIN_OPTIONS, "cluster"}
     sources = merge_sources(flags, environ, NODE_OPTIONS, problems, decided)
-    for name in JOIN_OPTIONS:
+    if SKIP_PEERS_SWITCH.flag not in flags.switches:
+        expected = sources.get("bootstrap-expect", 0)
+        plan = replace(plan, peers=sources.get("peers", ()), bootstrap_expect=expected)
+    for name in ("peers", "bootstrap-expect", *JOIN_OPTIONS):
         sources.given.pop(name, None)
-    return plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
+    node = plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
+    return replace(plan, settings=node.settings, warnings=node.warnings)
 
 
 def _with_location(
@@ -336,17 +357,25 @@ no leader. The download is verified, and FILE appears only when it is complete."
         details=f"""\
 restore creates the data directory of a single-node cluster with a new cluster
 ID. Pass the options that you will start the node with: --id, --port,
---http-port, --host, --advertise and --dir, which must be empty. Then start the
-node with its usual flags, and any other members with empty data directories.
+--http-port, --host, --advertise, --peers, --bootstrap-expect and --dir, which
+must be empty. Then start the node with its usual flags, and any other members
+with empty data directories.
 For an installed service, use sudo and --config /etc/anchor/anchor.toml.
 
 {_SOURCES_HELP}""",
-        flags=(node_option("id"), node_option("dir"), *RESTORE_OPTIONS, SKIP_HASH_SWITCH),
+        flags=(
+            node_option("id"),
+            node_option("dir"),
+            *RESTORE_OPTIONS,
+            SKIP_HASH_SWITCH,
+            SKIP_PEERS_SWITCH,
+        ),
     ),
 }
 
 
 _SYNTAX = Syntax(
-    (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *RESTORE_OPTIONS), (JSON_SWITCH, SKIP_HASH_SWITCH)
+    (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *RESTORE_OPTIONS),
+    (JSON_SWITCH, SKIP_HASH_SWITCH, SKIP_PEERS_SWITCH),
 )
 SUBCOMMANDS = {"snapshot": LocalSubcommand(_parse, _HELP, _SYNTAX, actions=_ACTIONS)}
