@@ -25,6 +25,8 @@ from tests.support.programs.debian import locked
 RELEASED_TAG, RELEASED_COMMIT = "0.7.0", VERSION_0_7.commit[:8]
 (VERSION_0_11,) = (each for each in RELEASED if each.version == "0.11.0")
 """The last release whose nodes served plaintext on any address by default."""
+OLD_IMAGE = {"tag": VERSION_0_11.version}
+"""The value ``image`` for a release's chart without TLS, which does not set ``ANCHOR_INSECURE``."""
 _PROGRAM = "#!/python/bin/python3 -I\nfrom anchor.__main__ import main\nraise SystemExit(main())\n"
 
 

@@ -695,6 +695,7 @@ def test_the_restore_job_acts_as_the_first_member(rendered: dict[str, Release], 
     member = one(manifests, "StatefulSet")["spec"]["template"]["spec"]
     (node,), (container,) = member["containers"], job["containers"]
     restored = command([], container | {"args": [*container["args"], "a.backup"]})
+    assert not restored.peers  # these would not resolve to the job's pod, so the restore could fail
     for name in ("node_id", "directory", "advertise", "http_advertise"):
         assert getattr(restored.settings, name) == getattr(command(manifests, node).settings, name)
     for name in ("image", "securityContext", "resources"):
