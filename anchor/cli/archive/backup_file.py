@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from anchor.backup.file_format import MAGIC, BackupReader
 from anchor.backup.locations import LocationError, age, open_location
+from anchor.backup.locations.backups import parse_backup_name
 from anchor.backup.locations.interface import CHUNK_BYTES
 from anchor.backup.replay.access_choice import changes_between
 from anchor.backup.replay.archive import Archive
@@ -175,10 +176,10 @@ def _restore(
 
 def read_sequel_beside(file: Path | str, identity: Path | None) -> Sequel | None:
     """Read what followed a scheduled backup in its location. Return None for any other file."""
-    if not isinstance(file, str) and not file.name.startswith("anchor-"):
+    if not isinstance(file, str) and parse_backup_name(file.name) is None:
         file = file.resolve()  # a link such as latest.backup
     address, name = file.rsplit("/", 1) if isinstance(file, str) else (file.parent, file.name)
-    if not name.startswith("anchor-"):
+    if parse_backup_name(name) is None:
         return None
     identities = age.load_identities(identity) if identity else ()
     try:
