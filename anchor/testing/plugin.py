@@ -28,9 +28,7 @@ _REUSED = pytest.StashKey[dict[int, "ReusedCluster"]]()  # by size
 _ENVIRONMENT = pytest.StashKey[dict[str, str]]()  # before any test or fixture has changed it
 _LENT = pytest.StashKey[list[tuple[str, "Cluster"]]]()  # with the fixture's name
 _REPLACED = pytest.StashKey[dict[str, tuple[str | None, str]]]()  # the old and the new value
-_PROTECTED = pytest.StashKey[
-    set[str]
-]()  # the client's ``protected_variables``, once it is imported
+_PROTECTED = pytest.StashKey[set[str]]()  # ``protected_variables``, once the client is imported
 
 _FIXTURES = {"anchor_endpoints", "anchor_node", "anchor_cluster"}  # The others depend on these.
 _ENDPOINTS = "ANCHOR_ENDPOINTS"

@@ -64,7 +64,7 @@ class Reader:
         login = "setpriv", f"--reuid={USER}", f"--regid={USER}", "--init-groups", "--reset-env"
         done = self._machine.run(*login, "bash", "-ec", script)
         assert done.returncode == 0, (command, done.stdout, done.stderr)
-        if command.startswith(("export ", "umask ")):
+        if command.startswith("export "):
             self._shell_state += f"{command}\n"
         return done.stdout + done.stderr if with_errors else done.stdout
 

@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON)),
 ]
 
-MAX_COMMANDS = 12
+MAX_COMMANDS = 11
 BUSY_MACHINE_CHECKS = {"disk_latency", "round_trips"}
 
 
@@ -157,7 +157,9 @@ def check_restore_on_an_added_host(site: Site, reader: Reader) -> None:
     clear, restore, start, *_ = commands_of("production", "Restoring from the backups")
     clear, start = (each.replace("1 2 3", "1 2 3 4") for each in (clear, start))
     reader.run(clear.replace("data.before", "data.second"))
-    reader.run(restore.replace("host1", "host4").replace("/mnt/nas/backups", "all.backup"))
+    restore = restore.replace("host1", "host4").replace("/mnt/nas/backups", "all.backup")
+    assert "would form an empty cluster" in reader.run(f"! {restore}", with_errors=True)
+    reader.run(f"{restore} --skip-peers-check")
     reader.run(start)
     hint = "start them with host4:7001 added to their --peers"
     eventually("node4 gives the hint", lambda: hint in log(site.hosts[4]))

@@ -45,6 +45,7 @@ def test_readme(page, shell):
         terminal.shows("3 of 3 voters up")
         terminal.type("q")
         assert terminal.end() == 0
+    page.omit("Run it on three hosts")  # tests/packaging/test_rolling_upgrade.py runs it
 
 
 def test_start(page, shell, past, admin):

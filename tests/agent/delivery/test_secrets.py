@@ -166,6 +166,20 @@ def test_a_typed_copy_of_the_ciphertext_is_decrypted(site):
     site.run("sync", "copy/", OWN, "--once", "--typed", "--format=yaml", "--to=-", delivers=True)
 
 
+def test_export_puts_no_secret_into_a_world_readable_file(site):
+    site.plant()
+    export = "export", "--prefix", site.prefix, "--format=dir", OWN, "files"
+    (file := site.directory / "files" / site.key.removeprefix(site.prefix)).parent.mkdir()
+    file.write_text("old")
+    file.chmod(0o644)
+    assert b"chmod o-r" in site.run(*export, code=1).stderr
+    assert file.read_text() == "old"
+    file.chmod(0o640)
+    site.run(*export)
+    assert file.read_bytes() == MARKER
+    file.unlink()
+
+
 def test_sync_puts_no_secret_into_a_world_readable_file(site):
     site.plant()
     sync, file = ("sync", site.prefix, "--once", OWN), site.directory / "app.json"

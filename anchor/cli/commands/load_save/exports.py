@@ -6,6 +6,7 @@ import errno
 import json
 import os
 import re
+import stat
 import shlex
 import sys
 from contextlib import contextmanager
@@ -50,7 +51,7 @@ from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import typed_hint
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
@@ -87,22 +88,29 @@ def export(client: Client, plan: RunSubcommand) -> None:
 
 
 @contextmanager
-def _exported_chunks(client: Client, plan: RunSubcommand) -> Iterator[Iterator[bytes]]:
+def _exported_chunks(
+    client: Client, plan: RunSubcommand, on_secret: Callable[[bytes], None] = lambda _: None
+) -> Iterator[Iterator[bytes]]:
+    """Yield the JSON lines. ``on_secret`` gets the key of each value that is to be decrypted."""
     prefix, revision = os.fsencode(plan.options.get("prefix", "")), plan.options.get("revision")
     point = Point(revision=revision) if revision else plan.options.get("at")
     # JSON lines are for copies, which a forgotten variable must not turn into plain text.
     decrypts = plan.should_decrypt and plan.options.keys() & {"identity", "format"}
     with open_source(client, plan) as source, Progress("exporting") as progress:
         chunks = progress.counting(source.export(prefix, point))
-        yield _decrypted_chunks(plan, chunks) if decrypts else chunks
+        yield _decrypted_chunks(plan, chunks, on_secret) if decrypts else chunks
 
 
-def _decrypted_chunks(plan: RunSubcommand, chunks: Iterator[bytes]) -> Iterator[bytes]:
+def _decrypted_chunks(
+    plan: RunSubcommand, chunks: Iterator[bytes], on_secret: Callable[[bytes], None]
+) -> Iterator[bytes]:
     """Decrypt the values. The identity for an archive need not be a recipient of its secrets."""
     kept = 0
 
     def convert(key: bytes, value: bytes) -> bytes:
         nonlocal kept
+        if is_encrypted(value):
+            on_secret(key)
         try:
             return decrypted(plan, key, value)
         except DecryptionError:
@@ -133,7 +141,8 @@ def _export_lines(client: Client, plan: RunSubcommand, name: str) -> int:
 def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
     """Render all keys, and only then write. Return their number."""
     prefix = os.fsencode(plan.options.get("prefix", ""))
-    with _exported_chunks(client, plan) as chunks:
+    decrypted_keys: list[bytes] = []
+    with _exported_chunks(client, plan, decrypted_keys.append) as chunks:
         keys = read_export(prefix, chunks)
     secrets = [name for name, value in keys.keys.items() if is_encrypted(value)]
     if secrets and NO_DECRYPT_SWITCH.flag not in plan.switches:
@@ -145,6 +154,8 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
         keep_case="--keep-case" in plan.switches,
     )
     if isinstance(content, dict):
+        for key in decrypted_keys:
+            _require_private(Path(f"{name}/{os.fsdecode(key.removeprefix(prefix))}"))
         write_files(Path(name), content)
     else:
         with open_output(name) as output:
@@ -152,6 +163,15 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
     if "--typed" not in plan.switches and (hint := typed_hint(plan.options["format"], keys)):
         print_error(f"warning: {hint}")
     return len(keys.keys)
+
+
+def _require_private(path: Path) -> None:
+    """Raise DeliveryError if a secret's file is world-readable, because it would keep that mode."""
+    if path.is_file() and path.stat().st_mode & stat.S_IROTH:
+        raise DeliveryError(
+            f"every user could read a decrypted secret in {printable(str(path), 300)}, so nothing "
+            "is written; remove that access with chmod o-r"
+        )
 
 
 def _check_target(name: str, prefix: str | None) -> None:

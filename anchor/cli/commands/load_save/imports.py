@@ -19,7 +19,6 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.read_write.keys import ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH
 from anchor.cli.commands.secrets.encrypt_decrypt import check_recipients
 from anchor.cli.commands.secrets.import_checks import (
     check_patterns,
@@ -36,8 +35,10 @@ from anchor.cli.importer.readers import (
 )
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
+    ALLOW_CIPHERTEXT_SWITCH,
     ALLOW_PLAIN_SWITCH,
     DRY_RUN_SWITCH,
+    KEEP_NEWLINE_SWITCH,
     MESSAGE_OPTION,
     OWN,
     RECIPIENT_OPTIONS,

@@ -16,9 +16,11 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
+    ALLOW_CIPHERTEXT_SWITCH,
     ALLOW_PLAIN_SWITCH,
     DRY_RUN_SWITCH,
     IDENTITY_OPTION,
+    KEEP_NEWLINE_SWITCH,
     MESSAGE_OPTION,
     NO_DECRYPT_SWITCH,
     OWN,
@@ -90,12 +92,6 @@ IF_REVISION_OPTION = Option(
     "if-revision", "N", value_types.revision, OWN,
     "write only if the key's mod_revision is N, as get --json shows it",
 )  # fmt: skip
-KEEP_NEWLINE_SWITCH = switch(
-    "keep-newline", "encrypt a single line of text together with its line ending"
-)
-ALLOW_CIPHERTEXT_SWITCH = switch(
-    "allow-ciphertext", "store ciphertext that anchor will not decrypt, such as a word in a text"
-)
 
 
 def get(client: Client, plan: RunSubcommand) -> int:

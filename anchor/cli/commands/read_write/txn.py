@@ -5,8 +5,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.read_write.keys import ALLOW_CIPHERTEXT_SWITCH
-from anchor.cli.options.options import ALLOW_PLAIN_SWITCH, MESSAGE_OPTION
+from anchor.cli.options.options import ALLOW_CIPHERTEXT_SWITCH, ALLOW_PLAIN_SWITCH, MESSAGE_OPTION
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.remote.secrets import check_plain_writes, reject_ciphertext
 from anchor.cli.terminal.errors import fail

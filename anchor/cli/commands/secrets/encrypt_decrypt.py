@@ -7,9 +7,14 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.read_write.keys import KEEP_NEWLINE_SWITCH
 from anchor.cli.options import value_types
-from anchor.cli.options.options import IDENTITY_OPTION, OWN, RECIPIENT_OPTIONS, Option
+from anchor.cli.options.options import (
+    IDENTITY_OPTION,
+    KEEP_NEWLINE_SWITCH,
+    OWN,
+    RECIPIENT_OPTIONS,
+    Option,
+)
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
 from anchor.cli.remote.secrets import (
     decrypted,
