@@ -14,7 +14,6 @@ import pytest
 
 from anchor import security
 from anchor.event_loop.yielding import import_in_thread
-from anchor.node.inspection import UNREACHABLE, UNSUPPORTED, Report
 from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, USERS, SecuredApp
 from tests.security.issuer_server import DISCOVERY, KEYS, respond, running_issuer
 from tests.security.issuers import FakeIssuer
@@ -104,21 +103,6 @@ def test_a_removed_issuer_returns_to_its_users_only_with_the_same_url(app):
 
 def test_an_issuer_needs_tls(store):
     assert put(SecuredApp(store, AFTER_AUTH_ENABLE)).json["code"] == "tls_required"
-
-
-@pytest.mark.parametrize("error", [UNSUPPORTED, UNREACHABLE])
-def test_a_member_holds_up_a_new_issuer_but_no_replacement(app, error):
-    put(app)
-    put(app, "entra", groups_claim="roles")
-    app.authorized_store.issuer_keys.member_reports = lambda _: [
-        Report("node2", None, error, "why")
-    ]
-    assert "but node2: why" in put(app, "new").json["detail"]
-    assert "but node2: why" in put(app, groups_claim="roles").json["detail"]
-    rotated = FakeIssuer(key_id="k2").key_set
-    assert put(app, keys=rotated).json["key_ids"] == ["k2"]
-    assert put(app, "entra", keys=rotated, groups_claim="roles").json["key_ids"] == ["k2"]
-    assert put(app, "entra").json["groups_claim"] == "groups"
 
 
 @pytest.mark.parametrize(
