@@ -110,6 +110,3 @@ backup:
   size: 8Gi                  # size of the backup volume
   volume: {}                 # an existing volume instead, such as {persistentVolumeClaim: {claimName: NAME}}
   then: {}                   # a container that uploads the file: {image: TOOL, args: [put, $(BACKUP)]}
-
-# Ignored. Up to 0.7.0, `helm template` and Argo CD needed it for scaling.
-replicasBefore: null

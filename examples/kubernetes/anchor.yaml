@@ -179,7 +179,7 @@ spec:
               valueFrom: {configMapKeyRef: {name: anchor-members, key: bootstrap-expect}}
             - name: ANCHOR_REPLACE_LOST
               valueFrom: {configMapKeyRef: {name: anchor-members, key: replace-lost}}
-            - {name: ANCHOR_REJOIN, value: "true"}  # not a flag, which 0.7.0 would reject
+            - {name: ANCHOR_REJOIN, value: "true"}
             - {name: ANCHOR_INSECURE, value: "1"}  # not a flag, which 0.11.0 would reject
           ports:
             - {name: peers, containerPort: 7001}

@@ -1,4 +1,4 @@
-"""The images of this checkout and of two releases, and the releases' charts.
+"""The images of this checkout and of the last release, and the releases' charts.
 
 An image has the settings of its Dockerfile, but mounts this machine's Python, so it needs no build.
 ``tests/packaging`` tests the built image.
@@ -19,14 +19,12 @@ from typing import NamedTuple
 
 from tests.kubernetes.programs import run
 from tests.kubernetes.rendering import ROOT
-from tests.released.versions import RELEASED, VERSION_0_7, sources_of
+from tests.released.versions import RELEASED, sources_of
 from tests.support.programs.debian import locked
 
-RELEASED_TAG, RELEASED_COMMIT = "0.7.0", VERSION_0_7.commit[:8]
-(VERSION_0_11,) = (each for each in RELEASED if each.version == "0.11.0")
-"""The last release whose nodes served plaintext on any address by default."""
-OLD_IMAGE = {"tag": VERSION_0_11.version}
-"""The value ``image`` for a release's chart without TLS, which does not set ``ANCHOR_INSECURE``."""
+LAST_RELEASE = RELEASED[-1]
+OLD_IMAGE = {"tag": LAST_RELEASE.version}
+"""The value ``image`` for the last release."""
 _PROGRAM = "#!/python/bin/python3 -I\nfrom anchor.__main__ import main\nraise SystemExit(main())\n"
 
 
@@ -49,21 +47,19 @@ def build_images(root: Path) -> dict[str, Image]:
     (root / "python/bin/anchor").write_text(_PROGRAM)
     (root / "python/bin/anchor").chmod(0o755)
     new = _image(root, ROOT, ROOT / "examples")
-    released = {
-        f"anchor:{each}": _image(root, sources_of(each.commit), released_chart(each.commit).parent)
-        for each in (VERSION_0_7, VERSION_0_11)
-    }
+    old = _image(root, sources_of(LAST_RELEASE.commit), released_chart().parent)
     return {
         "anchor:latest": new,
         "anchor:new": new,
-        **released,
+        f"anchor:{LAST_RELEASE}": old,
         "registry.example.com/anchor:VERSION": new,
         "registry.example.com/shop:VERSION": _application(new),
     }
 
 
-def released_chart(commit: str = RELEASED_COMMIT) -> Path:
+def released_chart(version: str = LAST_RELEASE.version) -> Path:
     """Return the directory of a release's chart."""
+    (commit,) = (each.commit for each in RELEASED if each.version == version)
     directory = ROOT / ".cache" / f"examples-{commit[:8]}"
     with locked(directory):
         if not (directory / "examples").exists():

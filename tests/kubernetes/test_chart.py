@@ -34,7 +34,6 @@ RECIPIENT = str(pyrage.x25519.Identity.generate().to_public())
 CASES: dict[str, dict[str, object]] = {
     "plain": {},
     **{f"{count} members": {"replicas": count} for count in (1, 2, 4, 5, 9)},
-    "replicasBefore": {"replicasBefore": 5},
     "secure": {"secure": True},
     "permissive": {"secure": True, "settings": {"secure-mode": "permissive"}},
     "no longer permissive": {"settings": {"secure-mode": "permissive"}},
@@ -370,13 +369,6 @@ def test_no_key_is_rendered_twice(rendered: dict[str, Release]) -> None:
             nodes += node.value
 
 
-def test_reused_values_get_the_defaults_that_they_lack() -> None:
-    """Null removes a default, which gives the values of a release of 0.7.0."""
-    added = dict.fromkeys(("nameOverride", "podSecurityContext", "securityContext", "jobResources"))
-    found = releases({"old": added | CASES["backups"], "new": CASES["backups"]})
-    assert found["old"] == found["new"]
-
-
 def test_overrides_rename_all_objects() -> None:
     cases = {
         "anchor-store": CASES["platform"] | {"nameOverride": "store"},
@@ -486,10 +478,6 @@ def test_argo_cd_runs_no_hook_after_a_sync(rendered: dict[str, Release]) -> None
     annotations = [each["metadata"].get("annotations", {}) for each in manifests]
     late = [each for each in annotations if "post-" in each.get("helm.sh/hook", "")]
     assert [each["argocd.argoproj.io/hook"] for each in late] == ["PreSync"]
-
-
-def test_replicas_before_is_ignored(rendered: dict[str, Release]) -> None:
-    assert rendered["replicasBefore"].texts == rendered["plain"].texts
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,9 @@ import pytest
 from cryptography import x509
 
 from tests.kubernetes.cluster import CommandError, Kubernetes
-from tests.kubernetes.images import RELEASED_TAG, released_chart
+from tests.kubernetes.images import LAST_RELEASE, OLD_IMAGE, released_chart
 from tests.kubernetes.rendering import release
 from tests.kubernetes.validation import title
-from tests.released.versions import VERSION_0_7
 from tests.support.waiting import eventually
 
 PODS = ("anchor-0", "anchor-1", "anchor-2")
@@ -19,13 +18,13 @@ PODS = ("anchor-0", "anchor-1", "anchor-2")
 
 @pytest.mark.long
 def test_a_release_is_upgraded_and_rolled_back_under_load(kubernetes: Kubernetes) -> None:
-    kubernetes.install(chart=released_chart(), image={"tag": RELEASED_TAG})
+    kubernetes.install(chart=released_chart(), image=OLD_IMAGE)
     with kubernetes.clients() as clients:
-        settings = {"stay-at-protocol": VERSION_0_7.protocol}
+        settings = {"stay-at-protocol": LAST_RELEASE.protocol}
         kubernetes.upgrade("--reuse-values", image={"tag": "new"}, settings=settings)
         kubernetes.wait_until_ready()
         clients.wait_for_progress()
-        assert kubernetes.status()["protocol_version"] == VERSION_0_7.protocol
+        assert kubernetes.status()["protocol_version"] == LAST_RELEASE.protocol
         kubernetes.helm("rollback", "anchor", "--wait")
         kubernetes.wait_until_ready()
     assert [kubernetes.logs(pod).count("anchor exited with 0") for pod in PODS] == [2, 2, 2]

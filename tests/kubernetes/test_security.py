@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.kubernetes.images import VERSION_0_11, released_chart
+from tests.kubernetes.images import released_chart
 from tests.kubernetes.programs import CommandError
 from tests.kubernetes.rendering import CHART
 from tests.kubernetes.steps import paste, runbook
@@ -45,7 +45,7 @@ class Release:
 @pytest.fixture(scope="module")
 def old_chart() -> Path:
     """The last chart that had a default for ``secure``."""
-    return released_chart(VERSION_0_11.commit)
+    return released_chart("0.11.0")
 
 
 def test_a_plain_release_stays_open_to_its_clients(old_chart: Path, kubernetes: Kubernetes) -> None:
@@ -86,20 +86,6 @@ def test_a_reused_duration_needs_a_unit(old_chart: Path, kubernetes: Kubernetes)
     release = Release(kubernetes, old_chart, "--set=settings.history=3600000")
     assert "it meant 3600000ms" in release.error("--reuse-values")
     assert release.upgrade("--reuse-values", "--set=settings.history=1h") == {"ANCHOR_INSECURE"}
-
-
-@pytest.mark.extended
-@pytest.mark.long
-def test_a_release_of_0_11_is_upgraded_and_rolled_back_under_load(
-    old_chart: Path, kubernetes: Kubernetes
-) -> None:
-    kubernetes.helm("install", "anchor", old_chart, "--wait", "--set=image.tag=0.11.0")
-    with kubernetes.clients():
-        for tag in ("0.11.0", "new"):
-            kubernetes.upgrade("--reuse-values", image={"tag": tag})
-            kubernetes.wait_until_ready()
-        kubernetes.helm("rollback", "anchor", "1", "--wait")
-        kubernetes.wait_until_ready()
 
 
 @pytest.mark.extended

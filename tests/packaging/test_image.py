@@ -140,9 +140,10 @@ def test_an_archive_is_restored_under_a_read_only_root(standalone: Path, tmp_pat
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_root")
-def test_a_volume_from_an_image_that_ignored_the_variables_still_starts(
+def test_a_volume_of_another_id_names_the_id_that_opens_it(
     standalone: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
+    """The image of 0.7.0 ignored ``ANCHOR_ID``, so its volumes belong to ``node1``."""
     image, volumes = image_of(standalone), {"/data": tmp_path / "volume"}
     released = replace(image, command=["--id", "node1", "--advertise", "localhost"])
     named = INSECURE | {"ANCHOR_ID": "mine", "ANCHOR_ADVERTISE": "127.0.0.2"}
@@ -150,8 +151,11 @@ def test_a_volume_from_an_image_that_ignored_the_variables_still_starts(
         anchor(container, "put", "greeting", "hello")
         assert container.stop() == 0
     with RunningContainer(image, *OFFLINE, environment=named, volumes=volumes) as container:
+        assert container.wait() != 0
+    assert "belongs to node 'node1', not to 'mine'; use that --id" in capfd.readouterr().err
+    corrected = named | {"ANCHOR_ID": "node1"}
+    with RunningContainer(image, *OFFLINE, environment=corrected, volumes=volumes) as container:
         assert anchor(container, "get", "greeting") == "hello"
-    assert "ANCHOR_ID=mine is ignored" in capfd.readouterr().err
     with RunningContainer(image, *OFFLINE, environment=named) as container:
         assert "mine" in anchor(container, "members").split()
 

@@ -41,7 +41,7 @@ def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
     DIRECTORY.mkdir(parents=True, exist_ok=True)
     for key in CA_FILES:
         FILES[key].write_bytes(base64.b64decode(secret["data"][key]))
-    run("add", "--any-node", hosts)  # `renew` would keep the names of an older chart
+    run("add", "--any-node", hosts)  # `renew` would keep the previous names
     call_api(account, "PUT", f"{secrets}/{name}", {**secret, "data": secret_data()})
 
 

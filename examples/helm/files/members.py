@@ -3,7 +3,7 @@
 A job runs ``members.py NAME DOMAIN COUNT`` before and after each upgrade and rollback. An upgrade
 adds ``ORDER TEMPLATE``: whether Kubernetes replaces pods ``highest-first`` or ``broken-first``, and
 a hash of the pod template. ``CURRENT_COUNT`` and ``CURRENT_TEMPLATE`` describe what is deployed.
-Both are unset before the first install, and the latter also under charts up to 0.9.0.
+Both are unset before the first install.
 If the change is to ``secure=false``, ``CURRENT_SECURITY`` has the deployed mode.
 
 * The first run removes members while their pods can still vote. A cluster that does not work
@@ -13,12 +13,11 @@ If the change is to ``secure=false``, ``CURRENT_SECURITY`` has the deployed mode
 * It refuses to turn off the TLS of a strict cluster. The templates check that too, but a rollback
   renders none, and Argo CD renders them without access to the cluster.
 * Pods join when they start (``--rejoin``), because ``--wait`` starts the second run only once all
-  are ready, and Argo CD omits it. The job adds removed pods that kept running, and those of 0.7.0.
+  are ready, and Argo CD omits it. The job adds removed pods that kept running.
 * A pod that joined just before its deletion could take the quorum with it. Both runs therefore
   wait a while for pods that are starting, and the second fails if such a voter remains.
 
-Each step starts from the leader's member list, so a job can be interrupted and repeated. The script
-is part of the chart, so that it also works with older images.
+Each step starts from the leader's member list, so a job can be interrupted and repeated.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@ The witness's values as JSON, after validation, with its `kind`: "s3", "cluster"
 without a witness.
 */}}
 {{- define "anchor.witness" -}}
-{{- $witness := .Values.witness | default dict | deepCopy }}{{/* absent with --reuse-values */}}
+{{- $witness := .Values.witness | default dict | deepCopy }}
 {{- $location := $witness.location | default "" }}
 {{- $kind := "" }}
 {{- if $witness.volume }}

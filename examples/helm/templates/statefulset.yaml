@@ -1,7 +1,8 @@
+{{- include "anchor.checkDefaults" . }}
 {{- include "anchor.checkSecurity" . }}
 {{- $name := include "anchor.name" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.secure }}
-{{- $location := .Values.backupLocation | default dict }}{{/* absent with --reuse-values */}}
+{{- $location := .Values.backupLocation | default dict }}
 {{- $witness := include "anchor.witness" . | fromJson }}
 {{- $s3 := include "anchor.s3" . | fromJson }}
 {{- $remote := ternary $witness dict (eq $witness.kind "cluster") }}
@@ -69,7 +70,7 @@ spec:
             - name: ANCHOR_{{ . | upper | replace "-" "_" }}
               valueFrom: {configMapKeyRef: {name: {{ $name }}-members, key: {{ . }}}}
             {{- end }}
-            - {name: ANCHOR_REJOIN, value: "true"}  # not a flag, which 0.7.0 would reject
+            - {name: ANCHOR_REJOIN, value: "true"}
             {{- if .Values.secure }}
             - {name: ANCHOR_SECURE, value: /secure}
             {{- else }}

@@ -58,6 +58,7 @@ PATHS = {  # the longest path that matches decides
     "tests/kubernetes/test_recipes.py": SYSTEM,
     "tests/kubernetes/test_restore_script.py": SYSTEM,
     "tests/kubernetes/test_security.py": SYSTEM,
+    "tests/kubernetes/test_stored_values.py": SYSTEM,
     "tests/mutants/test_mutants.py": EXTENDED,
     "tests/packaging": EXTENDED,
     "tests/packaging/test_bare_host.py": SYSTEM,
