@@ -226,14 +226,14 @@ class PermissionsChanged(Rejection):
 
 
 class UpgradeInProgress(Rejection):
-    """Not all members support this feature yet."""
+    """The cluster's protocol is too old for this request."""
 
     code = "upgrade_in_progress"
     status = 503
     retryable = True
 
-    def __init__(self) -> None:
-        super().__init__("a member runs a version without this feature")
+    def __init__(self, detail: str = "a member runs a version without this feature") -> None:
+        super().__init__(detail)
 
 
 class NoTimes(Rejection):

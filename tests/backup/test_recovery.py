@@ -12,7 +12,7 @@ import pytest
 
 from anchor.backup import restore
 from anchor.backup.recovery import examine, recover, validate_members
-from anchor.conventions.protocols import NEWEST_PROTOCOL
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
 from anchor.fsm import SetAccess, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.storage import CorruptionError, DataDirectory, RocksLog, StorageError
@@ -183,14 +183,13 @@ def test_all_errors_in_the_member_list_are_reported(tmp_path: Path) -> None:
     assert examine(tmp_path / "d") == survivor
 
 
-def test_recovered_cluster_keeps_its_protocol(tmp_path: Path) -> None:
-    """The log may hold data that an older protocol does not support."""
+def test_recovered_cluster_of_an_old_protocol_starts_at_the_base(tmp_path: Path) -> None:
     follower(tmp_path / "d")
     set_protocol(tmp_path / "d", 2)
     survivor = examine(tmp_path / "d")
     assert survivor.configuration.protocol_version == 2
     after = recover(survivor, ALONE, "new")
-    assert after.configuration.protocol_version == 2
+    assert after.configuration.protocol_version == BASE_PROTOCOL
 
 
 def test_cluster_with_a_newer_protocol_is_not_recovered(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import pytest
 from anchor.backup import restore as restoring
 from anchor.backup.file_format import BackupError, BackupReader, encode_backup
 from anchor.backup.restore import restore
-from anchor.conventions.protocols import NEWEST_PROTOCOL
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
 from anchor.fsm import SetAccess, StateMachine
 from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
@@ -108,7 +108,7 @@ def test_restore_reproduces_the_state_in_a_new_single_member_cluster(
         (entry,) = new.log.entries(31, 31, 1 << 20)
         assert (entry.kind, entry.term) == (EntryKind.CONFIGURATION, 2)
         assert Configuration.decode(entry.payload) == Configuration(
-            {"new1": member}, frozenset({"new1"})
+            {"new1": member}, frozenset({"new1"}), protocol_version=BASE_PROTOCOL
         )
         assert new.log.configuration_entries() == [entry]
         assert new.log.hard_state() == HardState(2, "new1")
@@ -190,12 +190,13 @@ def with_protocol(content: bytes, protocol_version: int) -> BackupReader:
     return reader(b"".join(encode_backup(header, records)))
 
 
-def test_restored_cluster_keeps_the_backups_protocol(tmp_path: Path, content: bytes) -> None:
-    """The state may hold data that an older protocol does not support."""
+def test_restored_cluster_of_an_old_protocol_starts_at_the_base(
+    tmp_path: Path, content: bytes
+) -> None:
     restore(with_protocol(content, 2), tmp_path / "new", INITIAL)
     with opened(tmp_path / "new", "new1") as new:
         (entry,) = new.log.configuration_entries()
-        assert Configuration.decode(entry.payload).protocol_version == 2
+        assert Configuration.decode(entry.payload).protocol_version == BASE_PROTOCOL
 
 
 def test_backup_of_a_newer_protocol_is_rejected_before_creating_anything(

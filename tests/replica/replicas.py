@@ -5,8 +5,9 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
-from anchor.conventions.protocols import NEWEST_PROTOCOL
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
 from anchor.fsm import (
     BatchOutcome,
     KeepAlive,
@@ -309,6 +310,12 @@ def submit(world: World, via: str, command: OpenSession | KeepAlive) -> SessionR
     (result,) = client.outcomes
     assert isinstance(result, SessionResult)
     return result
+
+
+def raise_to_base(leader: Replica) -> None:
+    """Propose the base protocol, as the first leader does after an upgrade with a full stop."""
+    raft = leader.raft
+    raft.propose_configuration(replace(raft.configuration, protocol_version=BASE_PROTOCOL))
 
 
 def converged(world: World) -> bool:

@@ -18,7 +18,7 @@ from anchor.api.http.responses import (
     ok,
     send,
 )
-from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
 from anchor.etcd.services.cluster import ETCD_CLUSTER_VERSION, ETCD_VERSION
 from anchor.etcd.services.health import health_failure
 from anchor.node.monitoring.health import Check
@@ -113,7 +113,7 @@ def get_version(_req: falcon.Request, resp: falcon.Response) -> None:
     """Return anchor's version, and the etcd API version that it is compatible with."""
     version = {
         "version": VERSION,
-        "oldest_protocol": OLDEST_PROTOCOL,
+        "oldest_protocol": BASE_PROTOCOL,
         "newest_protocol": NEWEST_PROTOCOL,
         "etcdserver": ETCD_VERSION,
         "etcdcluster": ETCD_CLUSTER_VERSION,

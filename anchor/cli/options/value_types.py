@@ -22,6 +22,7 @@ from anchor.conventions.addresses import (
 )
 from anchor.conventions.defaults import S3_SCHEME
 from anchor.conventions.durations import parse_milliseconds
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
 from anchor.conventions.text import printable
 from anchor.conventions.units import format_exact_duration
 from anchor.security.names import NAME_RULE, canonical_host, is_valid_name
@@ -341,6 +342,16 @@ def integer(low: int, high: int) -> Callable[[str], int]:
         return int(text)
 
     return parse
+
+
+def protocol(text: str) -> int:
+    """Parse a protocol version at which this release can run."""
+    if re.fullmatch(r"[1-9][0-9]{0,8}", text) and int(text) < BASE_PROTOCOL:
+        raise ValueError(
+            f"this version needs at least protocol {BASE_PROTOCOL}. Before you upgrade, restart "
+            "each member with its present release and without this setting"
+        )
+    return integer(BASE_PROTOCOL, NEWEST_PROTOCOL)(text)
 
 
 def revision(text: str) -> int:

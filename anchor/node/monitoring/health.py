@@ -6,10 +6,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.text import counted
 from anchor.node.membership.bootstrap_state import describe_join_state
+from anchor.node.membership.protocol_version import below_base_message
 from anchor.node.membership.views import role_of
 from anchor.node.witness_status import leaderless_reason
 from anchor.raft import FreeSpace
-from anchor.replica.errors import WrongCluster
+from anchor.replica.errors import UpgradeInProgress, WrongCluster
 
 if TYPE_CHECKING:
     from anchor.node.monitoring.view import NodeView
@@ -34,7 +35,7 @@ def run_checks(node: NodeView) -> list[Check]:
     reads = [_check_leader(node), _check_caught_up(node)]
     reads = [check._replace(etcd_name="linearizable_read") for check in reads]
     writes = [_check_disk(node), _check_commit(node)]
-    return [_check_membership(node), *reads, *writes, _check_voters(node)]
+    return [_check_membership(node), _check_protocol(node), *reads, *writes, _check_voters(node)]
 
 
 def members_out_of_space(node: NodeView) -> list[str]:
@@ -77,6 +78,14 @@ def _check_membership(node: NodeView) -> Check:
         reason = "this node is a learner and does not vote"
         return Check("membership", False, reason, etcd_name="non_learner")
     return Check("membership", True, "this node is a voter")
+
+
+def _check_protocol(node: NodeView) -> Check:
+    configuration = node.raft.configuration
+    if not configuration.is_below_base:
+        return Check("protocol", True, "the cluster's protocol is not too old for this node")
+    reason = below_base_message(configuration)
+    return Check("protocol", False, reason, UpgradeInProgress.code, public_reason=reason)
 
 
 def _check_voters(node: NodeView) -> Check:

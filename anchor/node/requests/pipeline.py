@@ -21,6 +21,7 @@ from anchor.fsm import BatchOutcome, Result, decode_value
 from anchor.fsm.encoding.commands import decode_renewal
 from anchor.fsm.encoding.records import KEY_PREFIX
 from anchor.node.consistency import Consistency
+from anchor.node.membership.protocol_version import below_base_message
 from anchor.node.requests import cancellation
 from anchor.node.requests.completions import CompletionQueue, PendingRequest, mark_sent
 from anchor.node.requests.request import Read, Txn, WriteAll, WriteKey
@@ -35,6 +36,7 @@ from anchor.replica.errors import (
     RequestTimeout,
     Stalled,
     StalledWrite,
+    UpgradeInProgress,
     WrongCluster,
 )
 
@@ -50,6 +52,7 @@ if TYPE_CHECKING:
     from anchor.node.requests.renewals import Renewals
     from anchor.node.requests.request import OnDone, Request, WriteRequest
     from anchor.node.work_loop import WorkLoop
+    from anchor.raft import Configuration
 
 
 _STALE, _LEASE = Consistency.STALE, Consistency.LEASE
@@ -84,6 +87,7 @@ class RequestPipeline:
         self._renewals = renewals
         self._metrics = metrics
         self._open_transactions = 0
+        self._is_below_base = dependencies.raft.configuration.is_below_base
         self._replay_index = _replay_index(dependencies)
         # Separate queues, so that a lease renewal never waits behind writes or large reads.
         self._completed_renewals = CompletionQueue(
@@ -92,6 +96,10 @@ class RequestPipeline:
         self._completed_writes = CompletionQueue(self._complete_writes, loop.waits.split_write)
         self._completed_reads = CompletionQueue(self._complete_reads, loop.waits.split_read)
         self._replica.track_requests(on_dispatch=mark_sent, drop_abandoned=self._drop_abandoned)
+
+    def configuration_changed(self, configuration: Configuration) -> None:
+        """Reject writes from now on if the cluster's protocol is too old, or stop doing so."""
+        self._is_below_base = configuration.is_below_base
 
     def submit(self, request: Request, on_done: OnDone) -> None:
         """Start a request. ``on_done`` is called later with its result or a NodeError."""
@@ -132,7 +140,7 @@ class RequestPipeline:
             replica.expire(now)
 
     def _start_renewal(self, request: WriteKey, session: int, pending: PendingRequest) -> None:
-        if self._replica.raft.role is Role.LEADER:
+        if self._replica.raft.role is Role.LEADER or self._is_below_base:
             self._check_write(request)
         else:  # The state of a follower's disk does not matter.
             self._loop.check_serving()
@@ -175,6 +183,9 @@ class RequestPipeline:
         self._loop.check_serving()
         if self._cluster_check.reason:
             raise WrongCluster(self._cluster_check.reason)
+        if self._is_below_base and self._replica.raft.role is not Role.LEADER:
+            # A leader is about to raise the protocol, so its writes wait for that.
+            raise UpgradeInProgress(below_base_message(self._replica.raft.configuration))
         if self._space.rejects_writes or self._space.alarms:
             for command in _commands_of(request):
                 self._space.admit(command)

@@ -28,6 +28,7 @@ def test_a_healthy_node_returns_ok_and_lists_checks_only_if_verbose(client: Test
     assert response.status_code == 200
     assert response.text.splitlines() == [
         "[+] membership: this node is a voter",
+        "[+] protocol: the cluster's protocol is not too old for this node",
         "[+] leader: node1 leads term 2",
         "[+] caught_up: 2 of 2 committed entries are applied",
         "[+] disk: the disk accepts writes",

@@ -205,6 +205,11 @@ def test_errors_from_all_sources_are_reported_together(tmp_path: Path) -> None:
         ("--id a --bootstrap-expect 3 --peers b:1 --learner", "--learner yes: conflicts with --b"),
         ("--id a --peers b:1 --learner=maybe", "--learner maybe: must be yes or no"),
         ("--cluster 3 --learner", "--learner yes: conflicts with --cluster 3"),
+        (
+            "--id a --stay-at-protocol 6",
+            "--stay-at-protocol 6: this version needs at least protocol 7",
+        ),
+        ("--id a --stay-at-protocol 99", "--stay-at-protocol 99: must be a number from 7"),
         ("--cluster 1", "--cluster 1: must be a number from 2 to 9"),
         ("--cluster 10", "--cluster 10: must be a number from 2 to 9"),
         ("--cluster 3 --id a", "--id a: conflicts with --cluster 3"),

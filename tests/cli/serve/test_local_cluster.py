@@ -402,7 +402,7 @@ def test_child_flags_reproduce_the_planned_settings() -> None:
     parsed = planned(
         "--heartbeat=50", "--max-value-bytes=2MiB", "--max-sessions=7", "--host=::",
         "--workers=2", "--allow-origin=https://a.example,http://b.example:8080",
-        "--remove-dead-after=2h", "--stay-at-protocol=4", "--log-format=text", "--secure=s",
+        "--remove-dead-after=2h", "--stay-at-protocol=7", "--log-format=text", "--secure=s",
         "--backup-to=b", "--backup-every=1h", "--backup-keep=2", "--backup-then=cp -t 'a b'",
         "--backup-continuous", "--no-ui", "--audit-reads=a/,b/",
         "--snapshot-rate=1500kB", "--quota-bytes=5GiB", "--slow-threshold=0", "--history=2d",

@@ -187,12 +187,10 @@ def test_members_are_changed_and_probed_as_in_etcd(tmp_path, mode):
 
 
 def test_the_command_in_the_error_of_member_add_joins_a_learner(tmp_path):
-    """Before protocol 5, ``member update`` also says what to do instead."""
-    with running_cluster(tmp_path, 2, "--stay-at-protocol=4") as cluster:
+    with running_cluster(tmp_path, 2) as cluster:
         operator, (node, _) = Operator("etcdctl", None), cluster.nodes
         ports = free_ports(2)
         address = f"127.0.0.1:{ports[0]}"
-        assert "needs protocol 5; restart node1" in operator.member(node, "update", node, address)
         error = operator.add(node, address, learner=True)
         flags = shlex.split(error.rpartition("anchor.pyz ")[2])
         learner = NodeProcess("NAME", ports, tmp_path / "new", [], *flags)

@@ -187,11 +187,10 @@ def test_a_full_disk(tmp_path):
         assert "disk_space" not in failing(node)
 
 
-def test_an_exceeded_quota_and_a_pinned_protocol(tmp_path):
-    flags = ("--stay-at-protocol", "4", "--bootstrap-expect", "1")
-    with managed(Cluster(tmp_path, 1, *flags)) as cluster:
+def test_an_exceeded_quota(tmp_path):
+    with managed(Cluster(tmp_path, 1, "--bootstrap-expect", "1")) as cluster:
         [node] = cluster.nodes
-        bootstrap_single_node(node, 4)
+        bootstrap_single_node(node)
         node.start()
         cluster.wait_until_healthy()
         for number in range(4):
@@ -206,8 +205,6 @@ def test_an_exceeded_quota_and_a_pinned_protocol(tmp_path):
         apply(wait_for(node, "quota", "fail", "rejects writes"), cluster)
         assert "quota" not in failing(node)
         assert node.request("PUT", "/kv/last", b"fits")[0] == 200
-
-        apply(wait_for(node, "versions", "warn", "at protocol 4"), cluster)
         wait_for(node, "versions", "pass", f"protocol {NEWEST_PROTOCOL}")
 
 

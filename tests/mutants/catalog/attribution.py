@@ -32,15 +32,4 @@ ATTRIBUTION = (
             "::test_a_change_under_a_clock_that_was_behind_does_not_hide_earlier_states"
         ),
     ),
-    Mutant(
-        "authors-before-protocol-5",
-        "batches have authors while a member cannot decode them",
-        "replica/writes.py",
-        'encode_authors(batch.authors) if self.sends_authors else b""',
-        "encode_authors(batch.authors)",
-        Tested(
-            "tests/replica/test_attribution.py"
-            "::test_the_log_has_no_time_or_author_until_protocol_5_is_enabled"
-        ),
-    ),
 )

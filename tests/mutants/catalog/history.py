@@ -172,17 +172,6 @@ HISTORY = (
         ),
     ),
     Mutant(
-        "revisions-enabled-too-early",
-        "revisions are enabled while a member does not support them",
-        "replica/auto_compaction.py",
-        ".protocol_version >= HISTORY_PROTOCOL",
-        ".protocol_version > 0",
-        Tested(
-            "tests/replica/test_auto_compaction.py"
-            "::test_revisions_stay_off_until_all_members_support_them"
-        ),
-    ),
-    Mutant(
         "compaction-proposed-repeatedly",
         "a leader without a quorum fills its log with compaction commands",
         "replica/auto_compaction.py",

@@ -203,4 +203,37 @@ MEMBERSHIP = (
             "::test_a_restored_node_rejects_writes_until_all_expected_members_vote"
         ),
     ),
+    Mutant(
+        "proposal-below-the-base",
+        "the leader appends batches that the members of an old cluster cannot decode",
+        "replica/replica.py",
+        "if self.raft.configuration.protocol_version < BASE_PROTOCOL:",
+        "if False:",
+        Tested(
+            "tests/node/membership/test_protocol_version.py"
+            "::test_nothing_is_proposed_or_forwarded_below_the_base"
+        ),
+    ),
+    Mutant(
+        "forwarding-below-the-base",
+        "a follower sends batches to a leader that cannot decode them",
+        "replica/replica.py",
+        " or not self.raft.cluster_supports(BASE_PROTOCOL)",
+        "",
+        Tested(
+            "tests/node/membership/test_protocol_version.py"
+            "::test_nothing_is_proposed_or_forwarded_below_the_base"
+        ),
+    ),
+    Mutant(
+        "base-needs-all-members",
+        "a dead member keeps an upgraded cluster from accepting writes",
+        "node/membership/protocol_version.py",
+        "if configuration.is_below_base:",
+        "if False:",
+        Tested(
+            "tests/node/membership/test_protocol_version.py"
+            "::test_a_pinned_or_dead_member_does_not_keep_the_cluster_below_the_base"
+        ),
+    ),
 )

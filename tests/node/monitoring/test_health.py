@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from anchor.conventions.protocols import BASE_PROTOCOL
 from anchor.node.consistency import Consistency
 from anchor.node.monitoring.stats import MAX_ROUND_SECONDS, ApplyLag, NodeStats
 from anchor.raft import Configuration, Member, Role
@@ -29,6 +30,7 @@ def members(**roles: str) -> Configuration:
         {i: Member(i, f"{i}:1") for i in roles},
         frozenset(i for i, role in roles.items() if role == "voter"),
         learners=frozenset(i for i, role in roles.items() if role == "learner"),
+        protocol_version=BASE_PROTOCOL,
     )
 
 
@@ -54,6 +56,18 @@ def test_learner_joining_or_removed_node_is_not_ready(node: FakeNode) -> None:
 def test_node_in_conflict_with_another_cluster_is_not_ready(node: FakeNode) -> None:
     node.membership.single_node.reason = "n2 expects n1 here"
     assert node.failed() == [("membership", "wrong_cluster")]
+
+
+def test_node_in_a_cluster_below_the_base_protocol_is_not_ready(node: FakeNode) -> None:
+    node.become(replace(members(n1="voter", n2="voter"), protocol_version=BASE_PROTOCOL - 1))
+    assert node.failed() == [("protocol", "upgrade_in_progress")]
+    (check,) = [check for check in node.health() if not check.passed]
+    assert "return this node to its release" in check.public_reason
+
+
+def test_node_without_a_configuration_claims_no_protocol(node: FakeNode) -> None:
+    node.become(Configuration())
+    assert node.failed() == [("membership", "not_ready")]
 
 
 def test_node_without_a_leader_is_not_ready(node: FakeNode) -> None:
