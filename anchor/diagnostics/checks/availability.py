@@ -27,10 +27,6 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
         fix = _join_fix(cluster)
         message = f"{node_id} does not serve: {unready['membership']}"
         return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]
-    if "protocol" in unready:  # The others reject this node, so they would seem to have failed.
-        fix = Fix("Read how to upgrade", deployment_of(cluster).subcommand("help", "upgrading"))
-        message = f"{node_id} does not serve: {unready['protocol']}"
-        return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]
     down, witness = cluster.down_voters, cluster.witness
     share = f"{len(cluster.voters) - len(down)} of {counted(len(cluster.voters), 'voter')}"
     if cluster.spare_voters < 0:

@@ -98,7 +98,7 @@ class RequestPipeline:
         self._replica.track_requests(on_dispatch=mark_sent, drop_abandoned=self._drop_abandoned)
 
     def configuration_changed(self, configuration: Configuration) -> None:
-        """Reject writes from now on if the cluster's protocol is too old, or stop doing so."""
+        """Reject requests from now on if the cluster's protocol is too old, or stop doing so."""
         self._is_below_base = configuration.is_below_base
 
     def submit(self, request: Request, on_done: OnDone) -> None:
@@ -183,14 +183,19 @@ class RequestPipeline:
         self._loop.check_serving()
         if self._cluster_check.reason:
             raise WrongCluster(self._cluster_check.reason)
-        if self._is_below_base and self._replica.raft.role is not Role.LEADER:
-            # A leader is about to raise the protocol, so its writes wait for that.
-            raise UpgradeInProgress(below_base_message(self._replica.raft.configuration))
+        if self._is_below_base:
+            self._check_protocol()
         if self._space.rejects_writes or self._space.alarms:
             for command in _commands_of(request):
                 self._space.admit(command)
         if self._apply_stall.reason:
             raise StalledWrite(self._apply_stall.reason)
+
+    def _check_protocol(self) -> None:
+        """Raise UpgradeInProgress, unless this node leads and so is about to raise the protocol."""
+        raft = self._replica.raft
+        if raft.role is not Role.LEADER:
+            raise UpgradeInProgress(below_base_message(raft.configuration))
 
     def _complete_writes(self, completions: list[Completion]) -> int:
         now, metrics = time.monotonic(), self._metrics
@@ -236,6 +241,8 @@ class RequestPipeline:
         elif self._apply_stall.reason:
             error = Stalled(self._apply_stall.reason)
         elif self._loop.is_serving:
+            if self._is_below_base:  # An older leader would not confirm the read.
+                self._check_protocol()
             pending = PendingRequest(request, on_done, self._completed_reads)
             self._replica.read(pending, lease=consistency is _LEASE)
             if not (self._replica.reads.is_blocked or pending.is_decided):

@@ -6,15 +6,17 @@ import re
 import shutil
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
-from anchor.conventions.protocols import NEWEST_PROTOCOL
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
+from anchor.raft import Configuration, Member
 from anchor.security import pki_directory
 from anchor.security.certificates import CERTIFICATE_DAYS
+from anchor.storage import DataDirectory
 from tests.backup.replay.archives import alter
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock
@@ -205,6 +207,20 @@ def test_an_exceeded_quota(tmp_path):
         apply(wait_for(node, "quota", "fail", "rejects writes"), cluster)
         assert "quota" not in failing(node)
         assert node.request("PUT", "/kv/last", b"fits")[0] == 200
+
+
+def test_a_cluster_whose_protocol_is_too_old(tmp_path):
+    with managed(Cluster(tmp_path, 2)) as cluster:
+        members = {each.node_id: Member(each.node_id, each.address) for each in cluster.nodes}
+        old = Configuration(members, frozenset(members), protocol_version=BASE_PROTOCOL - 1)
+        for each in cluster.nodes:
+            with closing(DataDirectory.open(each.directory, each.node_id)) as directory:
+                directory.bootstrap("c", old)
+        node, other = cluster.nodes
+        node.start()
+        eventually("it responds", node.status)
+        wait_for(node, "versions", "fail", "return this node to its release")
+        other.start()
         wait_for(node, "versions", "pass", f"protocol {NEWEST_PROTOCOL}")
 
 
