@@ -42,7 +42,7 @@ class FakeClient:
         self.stamps: dict[int, tuple[float, str, str]] = {}  # age in seconds, author and message
         self.has_log = True
         self.expiries: dict[bytes, KeyExpiry] = {}
-        self.lock_entries: list[LockEntry] | None = []
+        self.lock_entries: list[LockEntry] = []
         self.routes: dict[str, Any] = dict(DOCUMENTS)  # a document or an exception for each
         self.requests: list[tuple[str, Any]] = []
         self.overview = Overview()
@@ -123,11 +123,9 @@ class FakeClient:
         """Read a key and its expiry."""
         return KeyState(self.entry(key), self.expiries.get(key))
 
-    def locks(self, prefix: bytes) -> LockPage | None:
+    def locks(self, prefix: bytes) -> LockPage:
         """Return the first three lock entries."""
         self.read_count += 1
-        if self.lock_entries is None:
-            return None
         matches = [entry for entry in self.lock_entries if entry.lock.startswith(prefix)]
         return LockPage(tuple(matches[:3]), len(matches) > 3)
 
@@ -140,7 +138,7 @@ class FakeClient:
 
     def log(self, *, key, until, limit):
         if not self.has_log:
-            raise Refused("upgrade_in_progress", "", 503)
+            raise Refused("compacted", "", 410)
         revisions = range(self.oldest_revision + 1, until + 1)
         changes = [each for each in self.changes if each.key == key and each.revision in revisions]
         for each in changes[-limit:]:

@@ -235,11 +235,11 @@ def cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def test_the_diagnostics_open_in_ascii_and_report_an_old_cluster(cluster: Cluster) -> None:
+def test_the_diagnostics_open_in_ascii_and_report_a_failed_request(cluster: Cluster) -> None:
     with dashboard(cluster, "--ascii", "--read-only") as terminal:
         terminal.type("\x1b[18~")  # F7
-        terminal.shows("version has no doctor")
+        terminal.shows("doctor failed")
         terminal.type("h")
-        terminal.shows("version has no bench")
+        terminal.shows("bench failed")
         terminal.shows("< > switch")
         assert terminal.written.isascii()

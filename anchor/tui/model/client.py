@@ -7,7 +7,7 @@ import json
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.client import Client, Refused, Unreachable, internal
+from anchor.client import Client, Unreachable, internal
 from anchor.client.editing import save_edit
 from anchor.client.entries import HistoryChange, entry_of, page_of, path_of
 from anchor.client.http.connections import Request
@@ -118,15 +118,10 @@ class DashboardClient(Client):
         """Read the states of all services and rollouts, even without a quorum."""
         return read_overview(self)
 
-    def locks(self, prefix: bytes = b"") -> LockPage | None:
-        """Read the first page of readable locks with a prefix; None if there is no ``/locks``."""
+    def locks(self, prefix: bytes = b"") -> LockPage:
+        """Read the first page of readable locks with a prefix."""
         request = page_request("/locks", "stale", prefix=prefix)
-        try:
-            response = readable_page(self, request, prefix)
-        except Refused as error:
-            if error.status == 404:
-                return None
-            raise
+        response = readable_page(self, request, prefix)
         with parsing(response):
             return parse_locks(json_object(response))
 

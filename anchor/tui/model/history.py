@@ -2,7 +2,7 @@
 
 Each step reads the key as of the revision before its last change. That is cheap for the node,
 however many other keys have been written since. Times and authors come from one query of the
-log for each page, which an older node rejects.
+log for each page.
 """
 
 from __future__ import annotations
@@ -64,16 +64,12 @@ def _versions_before(
 
 def read_latest_versions(
     client: DashboardClient, key: bytes, now: KeyVersion | None, known: KeyVersion | None
-) -> HistoryPage | None:
+) -> HistoryPage:
     """Read the current version and earlier ones, back to ``known``; raises ClientError.
 
     If ``now`` is None the key does not exist, and the revision of its deletion is read first.
-    Returns None if the cluster is too old to have revisions.
     """
-    revision = now.revision if now else client.browse(key, limit=1).revision
-    if not revision:
-        return None
-    present = now or client.read_version(key, revision)
+    present = now or client.read_version(key, client.browse(key, limit=1).revision)
     if known is not None and known.revision == present.revision:
         return HistoryPage((known,), PageEnd.KNOWN)
     if present.revision == 0:
@@ -92,7 +88,7 @@ def _with_changes(client: DashboardClient, key: bytes, page: HistoryPage) -> His
     try:
         log = client.log(key=key, until=page.versions[0].revision, limit=len(page.versions))
         changes = {change.revision: change for change in log}
-    except Refused:  # the changes were compacted, or the nodes have no such query
+    except Refused:  # for example, the changes were compacted
         return page
     versions = (replace(each, change=changes.get(each.revision)) for each in page.versions)
     return HistoryPage(tuple(versions), page.end)

@@ -34,7 +34,7 @@ MAX_BACKOFF_INTERVALS = 4
 
 LONG_POLL_SECONDS = 20.0
 NO_EVENTS_SECONDS = 60.0
-"""The retry delay for an older node that has no ``/events``."""
+"""The retry delay after a node has rejected the request for its events."""
 
 
 @dataclass(frozen=True, slots=True)

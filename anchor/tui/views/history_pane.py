@@ -52,7 +52,7 @@ class HistoryPane:
         """Reset the pane for another key."""
         self._key = key or b""
         self._read_number = 0  # the value pane's read that this history reflects
-        self.is_available = False  # whether there is a history; an older cluster has no revisions
+        self.is_available = False  # whether the key or its history has been read
         self.current: KeyVersion | None = None  # the version that this read found
         self._versions: list[KeyVersion] = []  # consecutive earlier versions, newest first
         self._end = PageEnd.MORE
@@ -90,14 +90,12 @@ class HistoryPane:
         self._read_number = read_number
         key, before = self._key, self.current
         now = None if entry is None else version_of(entry)
-        self.is_available |= now is not None and now.revision > 0
+        self.is_available |= now is not None
         if now is not None and before is not None and now.revision == before.revision:
             return
 
-        def on_done(page: HistoryPage | None) -> None:
-            self.is_available = page is not None
-            if page is None:
-                return
+        def on_done(page: HistoryPage) -> None:
+            self.is_available = True
             if self._index >= 0:
                 self._read_number = RELOAD
                 return

@@ -51,11 +51,11 @@ class LocksView:
         self._is_reading = True
         prefix = self._filter.text.encode(errors="surrogateescape")
 
-        def read(client: DashboardClient) -> tuple[LockPage | None, float]:
+        def read(client: DashboardClient) -> tuple[LockPage, float]:
             started_at = monotonic()
             return client.locks(prefix), monotonic() - started_at
 
-        def on_done(result: tuple[LockPage | None, float] | Exception) -> None:
+        def on_done(result: tuple[LockPage, float] | Exception) -> None:
             self._is_reading = False
             self._next_poll_at = now + REREAD_SECONDS
             if isinstance(result, Exception):
@@ -67,8 +67,6 @@ class LocksView:
             self._next_poll_at = now + max(REREAD_SECONDS, seconds / REREAD_SHARE)
             if prefix != self._filter.text.encode(errors="surrogateescape"):
                 self._next_poll_at = 0.0
-            elif page is None:
-                self._message = "This cluster's version cannot list locks"
             else:
                 self._set_page(page)
 

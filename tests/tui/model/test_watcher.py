@@ -12,7 +12,7 @@ import pytest
 
 from anchor.tui.model import watcher
 from anchor.tui.model.watcher import MAX_LINES, KeysChanged, KeyWatch, WatchThread
-from tests.client.fakes import FakeNode, Reply, json_reply, problem, repeating_last
+from tests.client.fakes import FakeNode, Reply, json_reply, repeating_last
 
 TIMEOUT_SECONDS = 60.0
 
@@ -90,18 +90,6 @@ def test_a_watch_restarts_after_compaction(*, is_at_once: bool) -> None:
     with watching(*replies) as (node, log):
         assert [log.next() for _ in range(3)] == [None, ["a/1"], None]
     assert "since" not in node.seen[2].target
-
-
-@pytest.mark.parametrize(
-    "rejection", [problem(404, "not_found"), problem(503, "upgrade_in_progress")]
-)
-def test_a_node_without_watches_is_retried_after_the_long_delay(
-    rejection: Reply, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(watcher, "RETRY_SECONDS", 1000.0)
-    monkeypatch.setattr(watcher, "NO_WATCH_SECONDS", 0.001)
-    with watching(rejection, rejection, stream(revision=7)) as (_, log):
-        assert log.next() is None
 
 
 @pytest.mark.parametrize(

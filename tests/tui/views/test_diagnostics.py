@@ -27,7 +27,6 @@ def later(dashboard, seconds=60):
 @pytest.mark.parametrize(
     ("error", "message"),
     [
-        (Refused("upgrade_in_progress", "too old", 404), "version has no"),
         (Refused("forbidden", "the user u has no permission", 403), "Access denied: the user u"),
         (Unreachable("a:1: connection refused"), "failed: a:1: connection refused"),
     ],

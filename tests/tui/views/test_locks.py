@@ -75,11 +75,8 @@ def test_locks_are_polled_only_while_visible(
 
 
 @pytest.mark.system
-def test_no_locks_and_an_unsupported_version_show_messages() -> None:
+def test_a_message_says_that_no_locks_are_held() -> None:
     assert "No locks are held" in locks_screen().text()
-    dashboard = locks_screen()
-    dashboard.store.lock_entries = None
-    assert "version cannot list locks" in advance(dashboard)
 
 
 def test_binary_names_and_values_are_parsed() -> None:
@@ -88,7 +85,7 @@ def test_binary_names_and_values_are_parsed() -> None:
     lock = {
         "name": "/w==",
         "name_encoding": "base64",
-        "holder": {**common, "value": "AAE=", "encoding": "base64"},
+        "holders": [{**common, "value": "AAE=", "encoding": "base64"}],
         "waiting": [{**common, "value": None, "encoding": None}],
     }
     first = LockEntry(b"\xff", True, b"\0\1", 7, 2.5, b"n/0")
