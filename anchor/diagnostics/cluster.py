@@ -1,9 +1,8 @@
 """Derives a cluster's health from the statuses of its members. This module is pure.
 
-A member is up if it responded, even if it is too old to send its status, or if the leader is
-connected to it. A voter that is up counts towards the quorum unless the leader cannot reach it. A
-leader that did not respond is no leader for the clients of this node, so a failure shows before the
-next election.
+A member is up if it responded, even without its status, or if the leader is connected to it. A
+voter that is up counts towards the quorum unless the leader cannot reach it. A leader that did not
+respond is no leader for the clients of this node, so a failure shows before the next election.
 """
 
 from __future__ import annotations

@@ -76,6 +76,6 @@ def _collect(
 ) -> Cluster:
     cluster = Cluster(node_id, inspection.collect(TOPIC, None, REPORT_TIMEOUT_SECONDS))
     for document in cluster.documents.values():
-        hide_unreadable_key(document.get("history"), may_read)
+        hide_unreadable_key(document["history"], may_read)
     cluster.local = {**cluster.local, **searches}
     return cluster

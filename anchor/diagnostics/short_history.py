@@ -86,8 +86,7 @@ def _describe_short_history(
         "wanted_seconds": limits.kept_ms / 1000,
         "limit_bytes": limit_bytes,
         "is_disk_low": limit_bytes != limits.kept_bytes,
-        # A prefix is in "key" too, because earlier releases hide only that field from a caller.
-        "key": name.hex() if name else None,
+        "key": name.hex() if name else None,  # a key or a prefix
         "is_prefix": name not in keys,
         "share": share if name else None,
     }

@@ -12,7 +12,6 @@ from anchor.diagnostics.checks.timing import longer_timeout
 from anchor.diagnostics.checks.witness import new_witness, restore_redundancy
 from anchor.diagnostics.deployments import client_command, deployment_of, start_fix
 from anchor.diagnostics.findings import Finding, Fix, Result, listed, passed
-from anchor.node.inspection import UNSUPPORTED
 
 if TYPE_CHECKING:
     from anchor.diagnostics.findings import Cluster
@@ -83,7 +82,7 @@ def check_members(cluster: Cluster) -> list[Finding]:
     """Warn about each member that sent no report, and about paths between live members."""
     problems = []
     for member_id, report in cluster.reports.items():
-        if report.error in {"", UNSUPPORTED} or member_id not in cluster.members:
+        if not report.error or member_id not in cluster.members:
             continue
         is_alive = member_id in cluster.alive
         if is_alive:
@@ -183,9 +182,9 @@ def check_vacancies(cluster: Cluster) -> list[Finding]:
 
 
 def _vacancies(cluster: Cluster) -> list[str]:
-    """Prefer the leader's list: a member loses its own with a snapshot made by 0.6.0."""
+    """Return the leader's list, which is the most recent, or else this node's."""
     document = cluster.documents.get(cluster.leader_id or "", cluster.local)
-    return list(document.get("vacancies", ()))
+    return list(document["vacancies"])
 
 
 def _new_voter(cluster: Cluster, advice: str) -> Fix:

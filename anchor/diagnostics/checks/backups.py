@@ -66,8 +66,8 @@ def check_backups(cluster: Cluster) -> list[Finding]:
 
 
 def _check_choice(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
-    """Warn if a restore needs an option to find this cluster. Versions up to 0.6.0 do not know."""
-    if not (members := [i for i, each in backups.items() if each.get("choice_problem")]):
+    """Warn if a restore needs an option to find this cluster."""
+    if not (members := [i for i, each in backups.items() if each["choice_problem"]]):
         return []
     message = f"a restore may need a choice: {backups[members[0]]['choice_problem']}"
     deployment = deployment_of(cluster, members[0])
@@ -80,16 +80,15 @@ def _check_choice(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
 
 
 def _check_keys(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
-    """Ask the members that have seen the newest backup. Versions up to 0.4.0 do not know."""
-    known = {i: each for i, each in backups.items() if "keys" in each}
-    if len({each["recipients"] for each in known.values()}) > 1:
+    """Ask the members that have seen the newest backup."""
+    if len({each["recipients"] for each in backups.values()}) > 1:
         message = "the members have different recipients, so a restore may need all their keys"
-        deployment = deployment_of(cluster, min(known))
+        deployment = deployment_of(cluster, min(backups))
         advice = f"Give all members the same --backup-recipient. {deployment.restart_advice}"
-        return [Finding(Result.FAIL, message, list(known), Fix(advice, deployment.restart()))]
-    listed = [each for each in known.values() if each["age_seconds"] is not None]
+        return [Finding(Result.FAIL, message, list(backups), Fix(advice, deployment.restart()))]
+    listed = [each for each in backups.values() if each["age_seconds"] is not None]
     newest = min(listed, key=itemgetter("age_seconds"))["newest"] if listed else None
-    keys = {i: each["keys"] for i, each in known.items() if each["newest"] == newest}
+    keys = {i: each["keys"] for i, each in backups.items() if each["newest"] == newest}
     if not (members := [i for i, each in keys.items() if each != "current"]):
         return []
     if "other" in keys.values():
@@ -119,7 +118,7 @@ def _repair(cluster: Cluster, member_id: str, step: str) -> Fix:
         )
         return Fix(advice, deployment.restart({"backup-keep": str(MAX_KEPT)}))
     document = cluster.documents[member_id]
-    cause = (document["backup"] or {}).get("directory_errno")  # Versions up to 0.6.0 lack it.
+    cause = document["backup"]["directory_errno"]
     location = document["launch"]["settings"].get("backup-to")
     if cause == errno.ENOENT and location:
         advice = f"On the host of {member_id}, mount the directory, or create it as the node's user"

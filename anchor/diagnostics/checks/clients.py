@@ -17,7 +17,7 @@ def check_limits(cluster: Cluster) -> list[Finding]:
     """Warn about each limit that is nearly reached, and name the client that holds most of it."""
     members: dict[LimitUse, list[str]] = {}  # all members report the same sessions
     for member_id, document in cluster.documents.items():
-        for fields in document.get("limits", ()):
+        for fields in document["limits"]:
             use = LimitUse(*(fields[name] for name in LimitUse._fields))
             if use.is_nearly_reached:
                 members.setdefault(use, []).append(member_id)
@@ -32,7 +32,7 @@ def check_overload(cluster: Cluster) -> list[Finding]:
     """Warn about each member that has recently refused requests, and name the heaviest client."""
     problems = []
     for member_id, document in cluster.documents.items():
-        if fields := document.get("overload"):
+        if fields := document["overload"]:
             overload = Overload(*(fields[name] for name in Overload._fields))
             text = f"until {overload.seconds_ago:.0f} s ago, {member_id} {overload}"
             advice = f"Make {overload.client} send less, or back off. See what it does"

@@ -65,10 +65,10 @@ def check_space(cluster: Cluster) -> list[Finding]:
 
 def _shortages(disk: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield what is free and the remedy, for inodes and for bytes if they are short."""
-    free_inodes = disk.get("free_inodes")  # An older member does not report them.
+    free_inodes = disk["free_inodes"]  # None if the file system has no fixed number
     lacks_inodes = free_inodes is not None and free_inodes < 2 * disk["reserve_inodes"]
     if lacks_inodes:
-        missing = 2 * disk["reserve_inodes"] - disk["free_inodes"]
+        missing = 2 * disk["reserve_inodes"] - free_inodes
         yield f"{free_inodes} inodes", f"Delete {counted(missing, 'file')} of other programs"
     wanted_bytes = disk["reserve_bytes"] + max(disk["reserve_bytes"], disk["used_bytes"])
     if disk["free_bytes"] < wanted_bytes or (disk["full"] and not lacks_inodes):
@@ -82,7 +82,7 @@ def _move_to(member_id: str, quality: str) -> str:
 
 def check_quota(cluster: Cluster) -> list[Finding]:
     """Fail if an alarm is activated or a member is over its quota; warn if it is close."""
-    if alarms := {kind for each in cluster.documents.values() for kind in each.get("alarms", ())}:
+    if alarms := {kind for each in cluster.documents.values() for kind in each["alarms"]}:
         message = f"a client has activated the {listed(sorted(alarms))} alarm, which stops writes"
         advice = "Find out why, and then run this, with etcdctl's options for any credentials"
         fix = Fix(advice, f"etcdctl --endpoints {word(local_endpoint(cluster))} alarm disarm")

@@ -27,7 +27,7 @@ def check_history(cluster: Cluster) -> list[Finding]:
     short = {
         member_id: history
         for member_id in cluster.leader_last()
-        if (history := cluster.documents[member_id].get("history"))
+        if (history := cluster.documents[member_id]["history"])
         and history["seconds"] < _ENOUGH_SECONDS
         and (history["is_disk_low"] or cluster.leader_id in {member_id, None})
     }
@@ -59,7 +59,7 @@ def check_revisions(cluster: Cluster) -> list[Finding]:
     """Warn about clients that round revisions. Long revisions alone do no harm."""
     problems = []
     for member_id, document in cluster.documents.items():
-        if client := document.get("rounding_client"):
+        if client := document["rounding_client"]:
             message = (
                 f"{member_id} rejects the watches of {client}, which rounds revisions to 14 "
                 "digits as APISIX does, and so receives no changes"
@@ -76,7 +76,7 @@ def check_revisions(cluster: Cluster) -> list[Finding]:
 def _early_trims(cluster: Cluster) -> list[Finding]:
     problems = []
     for member_id, document in cluster.documents.items():
-        seconds = document.get("early_trim_age_seconds")
+        seconds = document["early_trim_age_seconds"]
         if seconds is not None and seconds < _RECENT_TRIM_SECONDS:
             message = (
                 f"{member_id} compacted the history early {format_duration(seconds)} ago, for "
@@ -89,8 +89,8 @@ def _early_trims(cluster: Cluster) -> list[Finding]:
 
 
 def _reach(cluster: Cluster) -> str:
-    reach = cluster.local.get("history_reach")
-    if not reach or reach["seconds"] is None:
+    reach = cluster.local["history_reach"]
+    if reach["seconds"] is None:
         return "the history has no change with a time yet"
     summary = f"the history reaches back {format_duration(reach['seconds'])}"
     return f"{summary}, to the cluster's first change" if reach["is_complete"] else summary
@@ -99,7 +99,7 @@ def _reach(cluster: Cluster) -> str:
 def _cause(history: dict[str, Any]) -> str:
     if history["share"] is None:
         return ""
-    kind = "prefix" if history.get("is_prefix") else "key"
+    kind = "prefix" if history["is_prefix"] else "key"
     key = f"a {kind} that you may not read"
     if history["key"] is not None:
         text = bytes.fromhex(history["key"]).decode(errors="backslashreplace")

@@ -17,7 +17,7 @@ def check_internal_errors(cluster: Cluster) -> list[Finding]:
     """Warn about each member that has recently had one."""
     problems = []
     for member_id, document in cluster.documents.items():
-        if fields := document.get("internal_errors"):
+        if fields := document["internal_errors"]:
             errors = RecentErrors(*(fields[name] for name in RecentErrors._fields))
             text = (
                 f"{member_id} had {counted(errors.total, 'internal error')}: "

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 def wrong_recovery(cluster: Cluster) -> Finding | None:
     """Return a failure that names the members with writes which a recovery has left out."""
-    logs = {i: document.get("log", {}) for i, document in cluster.documents.items()}
+    logs = {i: document["log"] for i, document in cluster.documents.items()}
     configurations = {i: log["configuration"] for i, log in logs.items() if "configuration" in log}
     commits = {i: log["committed"] for i, log in logs.items() if "committed" in log}
-    if not configurations:  # Versions up to 0.9.0 do not report them.
+    if not configurations:  # Every member has compacted that entry.
         return None
     recovered = max(configurations, key=lambda i: configurations[i][::-1])
     index, term = configurations[recovered]

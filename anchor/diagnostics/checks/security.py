@@ -29,7 +29,7 @@ def check_tls(cluster: Cluster) -> list[Finding]:
     is_local = all(is_loopback(cluster.documents[i]["host"]) for i in members)
     clients = "any user of the host" if is_local else "anyone on the network"
     message = f"{clients} can read and change all data without TLS, through {listed(members)}"
-    if all(cluster.documents[i].get("is_auth_enabled") for i in members):
+    if all(cluster.documents[i]["is_auth_enabled"] for i in members):
         message = (
             "authentication is enabled, but passwords, tokens and peer traffic are unprotected: "
             f"{clients} can intercept them or act as a member, through {listed(members)}"
@@ -88,7 +88,7 @@ def check_certificates(cluster: Cluster) -> list[Finding]:
 
 def check_tokens(cluster: Cluster) -> list[Finding]:
     """Warn about tokens that anybody may have created, and about those near their expiry."""
-    reports = (each.get("tokens") for each in (cluster.local, *cluster.documents.values()))
+    reports = (each["tokens"] for each in (cluster.local, *cluster.documents.values()))
     if (tokens := next(filter(None, reports), None)) is None:
         return passed("clients need no tokens")
     problems = [

@@ -79,8 +79,7 @@ def check_far_leader(cluster: Cluster) -> list[Finding]:
     leader_id = cluster.leader_id or ""
     voters = {i: each for i, each in cluster.documents.items() if i in cluster.voters}
     distances = {i: seconds for i in voters if (seconds := _seconds_to_majority(cluster, i))}
-    thresholds = [each.get("far_seconds", 0.0) for each in voters.values()]  # 0.6.0 reports none
-    if leader_id not in distances or not all(thresholds):
+    if leader_id not in distances:
         return passed("not measured" if len(cluster.voters) > 1 else "there is no other voter")
     able = [
         i for i in distances if not (voters[i]["unready"] or voters[i]["status"]["disk"]["full"])
@@ -88,7 +87,8 @@ def check_far_leader(cluster: Cluster) -> list[Finding]:
     nearest = min(able, key=distances.__getitem__, default=leader_id)
     current, best = distances[leader_id], distances[nearest]
     message = f"the leader, {leader_id}, reaches a majority in {format_duration(current)}"
-    if current < FAR_LEADER_RATIO * best or current - best < max(thresholds):
+    least_gain = max(each["far_seconds"] for each in voters.values())
+    if current < FAR_LEADER_RATIO * best or current - best < least_gain:
         return passed(message)
     message += f", but {nearest} needs only {format_duration(best)}"
     command = client_command(cluster, "leader", "transfer", nearest)

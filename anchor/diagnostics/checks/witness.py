@@ -114,7 +114,7 @@ def _on_own_disk(cluster: Cluster, witness: WitnessStatus) -> list[Finding]:
     hosts = [
         member_id
         for member_id, document in cluster.documents.items()
-        if document.get("is_witness_local") and document["launch"]["deployment"] != "local_cluster"
+        if document["is_witness_local"] and document["launch"]["deployment"] != "local_cluster"
     ]
     if not hosts or not witness.votes:
         return []

@@ -30,7 +30,7 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "role": "follower", "term": 2, "leader_id": "node1", **addresses(member_id),
         "commit_index": 10, "applied_index": 10, "first_log_index": 1, "last_log_index": 10,
         "peers": [{"id": i, **peer, **addresses(i)} for i in member_ids if i != member_id],
-        "disk": disk | {"quota_bytes": 0, "full": False, "over_quota": False},
+        "disk": disk | {"quota_bytes": 0, "full": False, "over_quota": False, "free_inodes": None},
         "archive": None, "version": "0.4.0", "protocol_version": NEWEST_PROTOCOL,
         "uptime_seconds": 100.0,
     }  # fmt: skip
@@ -46,10 +46,15 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         "is_flapping": False, "directory": options["dir"], "fsync_seconds": 0.001,
         "disk_stalls": False, "election_timeout_ms": 1000, "min_round_trip_seconds": {},
         "is_pinned": False, "host": "10.0.0.1", "is_permissive": False,
-        "newest_protocol": NEWEST_PROTOCOL,
+        "newest_protocol": NEWEST_PROTOCOL, "vacancies": [], "log": {}, "far_seconds": 0.02,
+        "is_auth_enabled": False, "alarms": [], "limits": [], "overload": None, "tokens": None,
+        "internal_errors": None, "rounding_client": None, "is_witness_local": False,
+        "history": None, "history_reach": {"seconds": None, "is_complete": True},
+        "early_trim_age_seconds": None,
         "certificate": {"days_left": 800, "is_ca": False, "file": "/n.crt", "ca_directory": None},
         "backup": {"interval_seconds": 3600, "age_seconds": 60, "failures": {}}
-        | {"newest": "first", "recipients": "", "keys": "current"},
+        | {"newest": "first", "recipients": "", "keys": "current"}
+        | {"directory_errno": None, "choice_problem": ""},
         "launch": launch or process,
         "rollouts": {"is_current": True}, "services": {"is_current": True},
         "received_at": 1000.0, "responded_at": 1000.0,
