@@ -97,7 +97,7 @@ class RawRouter:
             return endpoint, endpoint, parameters, endpoint.path
         if target == b"*" or req.method == "CONNECT":
             raise method_not_allowed(req.method, "GET, HEAD, PUT, POST, DELETE")
-        problem = not_found("there is no such route")  # Released clients match this text.
+        problem = not_found("there is no such route")
         problem.extra = {"unknown_route": True}
         raise problem
 

@@ -1,7 +1,6 @@
 """The names of users, the identities in certificates, and the files of a certificate directory.
 
-A user or role name is percent-encoded in URLs, login tokens and certificate URIs. A user whose name
-needs that requires protocol 7.
+A user or role name is percent-encoded in URLs, login tokens and certificate URIs.
 """
 
 from __future__ import annotations

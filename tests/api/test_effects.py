@@ -15,6 +15,7 @@ from anchor.api.kv.bulk_import import ENTRY_LINES
 from anchor.api.kv.collection import NDJSON
 from anchor.api.limits import Limits
 from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.errors import Code
 from anchor.fsm import MAX_SCANNED_KEYS, encode_put
 from anchor.node.requests.request import Txn, WriteAll
 from anchor.replica import errors
@@ -144,3 +145,14 @@ def test_a_subclass_gets_the_etcd_error_of_its_base() -> None:
     assert to_etcd_error(errors.ForeignSession("")).text == "etcdserver: permission denied"
     assert to_etcd_error(errors.CorruptAlarm("")).text == "etcdserver: corrupt cluster"
     assert to_etcd_error(errors.ChangeTimeout("")).text == "etcdserver: request timed out"
+
+
+def test_both_apis_say_what_holds_back_writes_in_an_old_cluster(store: NodeStore) -> None:
+    store.error = error = errors.UpgradeInProgress()
+    error.args = ("upgrade node2",)
+    response = TestClient(create_app(as_plain_node(store))).simulate_put("/kv/a", body="1")
+    assert (response.status_code, response.headers["retry-after"]) == (503, "1")
+    assert (response.json["code"], response.json["effect"]) == ("upgrade_in_progress", "none")
+    assert response.json["detail"].startswith("upgrade node2")
+    mapped = to_etcd_error(error)
+    assert (mapped.code, mapped.text) == (Code.UNAVAILABLE, "etcdserver: upgrade node2")

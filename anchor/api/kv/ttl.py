@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from anchor.api.http.responses import Problem, bad_request
 from anchor.api.http.target import parse_duration
 from anchor.api.sessions import missing_session_error, parse_session_id
-from anchor.fsm import MAX_ATTACHED, AbortReason, Lifetime, session_id
+from anchor.fsm import AbortReason, Lifetime, session_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -26,10 +26,8 @@ MAX_TTL_SECONDS = 365 * 86_400
 
 _BAD_TTL = "ttl is not a duration from 1s to 8760h, such as 15s or 5m"
 _TTL_AND_SESSION = "a key may have a ttl or a session, but not both"
-_SESSION_FULL = (
-    f"a session holds at most {MAX_ATTACHED.keys} keys, "
-    f"and {MAX_ATTACHED.size_bytes >> 20} MiB in them, until all members are upgraded"
-)
+# Only the stored result of a write from before protocol 5, which limited sessions, has this error.
+_SESSION_FULL = "the session was full when this write was first sent; send it as a new write"
 
 
 def parse_expiry(parameters: Mapping[str, bytes]) -> Lifetime | None:

@@ -37,7 +37,7 @@ class TlsAcceptor:
         self._is_permissive = is_permissive
         self._warnings = WarningLimiter(_WARNING_SECONDS)
         self._plaintext_warner = PermissiveModeWarner("does not use TLS")
-        # Clients, including released ones, recognize the start of this text.
+        # Clients recognize the start of this text.
         line = f"this port speaks TLS: https://{address}\n".encode()
         self._tls_required_response = (
             b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n"

@@ -63,7 +63,7 @@ PATHS = {
             "fetches them from the issuer.",
             {
                 200: response("The issuer.", content(ref("Issuer"), _ISSUER)),
-                409: problem("`tls_required`, `user_exists` or `member_not_ready`."),
+                409: problem("`tls_required` or `user_exists`."),
                 422: problem("`keys_unavailable`: the node could not fetch the keys."),
                 **common.BODY_ERRORS,
                 **common.WRITE_ERRORS,

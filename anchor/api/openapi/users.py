@@ -189,7 +189,7 @@ SCHEMAS = {
     "Grants": strict(common.optional(_PERMISSIONS), "Permissions, with at most 1,000 grants."),
     "TokenRequest": strict(
         common.optional(_PERMISSIONS | _TOKEN_OPTIONS),
-        "A new user's permissions, and the token's TTL and label, which need protocol 7.",
+        "A new user's permissions, and the token's TTL and label.",
     ),
     "Permissions": record(_PERMISSIONS),
     "User": record(

@@ -1,4 +1,4 @@
-"""The subcommands for issuers, and ``doctor``, on a real node whose issuer fails."""
+"""The subcommands for issuers, and ``doctor``, on real nodes."""
 
 import json
 
@@ -59,3 +59,24 @@ def test_a_restored_node_serves_while_its_issuer_is_slow_and_then_gets_new_keys(
         wait_for(node, "issuers", "pass")
         anchor("issuer", "remove", "corp")
         assert request_as(node, issuer.signer.token(), "GET", "/users") == 401
+
+
+def test_an_issuer_is_added_while_a_member_is_down(tmp_path):
+    pki = create_pki(tmp_path / "secure", "node1", "node2", "node3")
+    with running_issuer(tmp_path / "issuer") as issuer, running_secure_cluster(pki, 3) as cluster:
+        leader = cluster.leader()
+        follower, down = (each for each in cluster.nodes if each is not leader)
+        down.stop()
+        connection = [f"--endpoints=127.0.0.1:{follower.http_port}", f"--ca={pki / 'ca.crt'}"]
+        connection.append(f"--token-file={pki / 'admin.token'}")
+        add = "issuer", "add", "corp", issuer.url, "--audience=anchor", "--groups-claim=roles"
+        for words in (
+            (*add, f"--issuer-ca={issuer.ca_file}"),
+            ("user", "grant", "corp:ann", "--admin"),
+        ):
+            done = run(*words, *connection)
+            assert done.returncode == 0, done.stderr
+        assert request_as(follower, issuer.signer.token(), "GET", "/users") == 200
+        down.start()
+        cluster.wait_until_healthy()
+        assert request_as(down, issuer.signer.token(), "GET", "/users") == 200

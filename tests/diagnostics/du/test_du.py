@@ -13,7 +13,6 @@ from anchor.security.permissions import Permissions, prefix_range
 from tests.api.auth.secured_app import SecuredApp
 from tests.api.stores import running_store
 from tests.cli.processes import run
-from tests.client.fakes import FakeNode, problem
 from tests.cluster.harness.secure import new_token, running_secure_cluster
 from tests.security.pki import create_pki
 
@@ -219,9 +218,3 @@ def test_an_invalid_parameter_is_named(node, query, words):
 def test_an_invalid_flag_is_a_usage_error(flag):
     result = run("du", flag)
     assert (result.returncode, flag.partition("=")[0].encode() in result.stderr) == (2, True)
-
-
-def test_a_node_without_the_route_is_reported_as_too_old():
-    with FakeNode(problem(404, "not_found")) as old:
-        result = run("du", "--endpoints", old.endpoint)
-    assert (result.returncode, b"upgrade the nodes" in result.stderr) == (1, True)

@@ -1,4 +1,4 @@
-"""A lease beyond the limits of protocol 4, on real nodes.
+"""A lease with too many keys to delete in one step, on real nodes.
 
 ``LEASE_KEYS=100000 LEASE_VALUE_BYTES=3000 pytest -s`` runs it at a larger scale, and prints times.
 """
