@@ -87,7 +87,7 @@ class Survivor:
         operations = internal.operations_of(self.client)
         if (revision := run_sync(fallback.survivor_revision(operations))) is None:
             return None
-        self._keys = self._keys or self._read_at(revision)  # A retry may reach an older node.
+        self._keys = self._keys or self._read_at(revision)  # A retry may reach a node that lags.
         return self._keys
 
     def _read_at(self, revision: int) -> Input:

@@ -45,9 +45,9 @@ class InstanceControl:
         has_own_record = record is not None and record.instance.since == instance.since
         if self._found.state == HEALTHY and not has_own_record:
             raise StateError(
-                "its registration would ignore maintenance, because it is from 0.5.0 or another "
-                f"tool, or may not write {self._names.record.decode(errors='replace')}; upgrade it "
-                "or extend its grant, or else stop it"
+                "its registration would ignore maintenance, because it is from another tool, or "
+                f"may not write {self._names.record.decode(errors='replace')}; extend its grant, "
+                "or else stop it"
             )
         record = StateRecord(instance, MAINTENANCE, datetime.now(UTC), reason)
         put = Key(self._names.maintenance).put(record.encode())

@@ -1,4 +1,4 @@
-"""Real hosts, also of 0.8.0, wait for one that fails after its trial without a crash."""
+"""Real hosts, also of the last release, wait for one that fails after its trial without a crash."""
 
 import contextlib
 import json
@@ -12,7 +12,7 @@ from anchor.client.core.lock_queue import limit_key
 from tests.agent.delivery.fleets import DRAINING, SERVER, Fleet
 from tests.cli.processes import run
 from tests.cluster.processes import running_cluster
-from tests.released.versions import VERSION_0_8, sources_of
+from tests.released.versions import RELEASED, sources_of
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 
@@ -90,7 +90,7 @@ def test_the_rollout_waits_while_the_workers_of_gunicorn_crash(fleet, value):
             name,
             options=[TRIAL, f"--check=http://127.0.0.1:{port}/"] + [UNBLOCKED] * (name == "first"),
             server=f'echo "start $1 $V" >> log; HOME=$PWD exec {gunicorn}',
-            sources=sources_of(VERSION_0_8.commit) if name == "old" else None,
+            sources=sources_of(RELEASED[-1].commit) if name == "old" else None,
         )
     with after_the_first_turn(fleet) as first:
         (fleet.directory / "fault").touch()

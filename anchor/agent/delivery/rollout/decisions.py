@@ -280,11 +280,10 @@ class Situation:
         newest = self.host.newest.prefixes
         if self._rejections:
             return any(v.prefixes and agree(v.prefixes, newest) for v in self._good_versions)
-        if self.proven and not self._unproven_prefixes:
-            return True
-        # Hosts of 0.5.0 report no version and record no proof. Others may be of another kind.
-        peers = (each for each in self.statuses() if not (each.version and self.proven))
-        return any(each.state == CURRENT and each.prefixes == newest for each in peers)
+        if self.proven:
+            return not self._unproven_prefixes
+        # The first host of its kind has no proof, so it relies on the hosts of other kinds.
+        return any(each.state == CURRENT and each.prefixes == newest for each in self.statuses())
 
     @property
     def _unproven_prefixes(self) -> set[str]:

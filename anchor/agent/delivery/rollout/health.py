@@ -14,7 +14,7 @@ until it has seen no attempt or pause with its keys for the length of a probatio
 Both pauses have the ID of the process, which deletes them when it is healthy, as after a partition.
 A pause that outlives its process lasts until it expires. A new process does not end it, because a
 restarted server is healthy at first, even if the change is bad. The records have the form of a
-crash's pause, so hosts of 0.8.0 wait too.
+crash's pause.
 """
 
 from __future__ import annotations
