@@ -30,7 +30,6 @@ class Effect(StrEnum):
 
 
 _PHRASES = {
-    # The command line of 0.4.0 drops its idempotency key if a response has "nothing was done".
     Effect.NONE: "nothing was {}",
     Effect.UNKNOWN: "the write may have happened",
     Effect.PARTIAL: "part of the request was applied",

@@ -14,7 +14,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from anchor.client.entries import bytes_of
+from anchor.client.http.responses import bytes_of
 from anchor.conventions.text import printable
 from anchor.formats.json_reader import JsonReader
 from anchor.formats.keys import Keys

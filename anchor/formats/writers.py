@@ -38,7 +38,7 @@ VARIABLE_FORMATS = {"env": write_env, "docker-env": write_docker_env}
 _FLAT_FORMATS = {"properties": write_properties}
 FORMATS = (*TYPED_FORMATS, *VARIABLE_FORMATS, *_FLAT_FORMATS, "dir")
 
-# For compatibility with 0.5.0, these skip Consul's folders only if they cannot write them.
+# These formats skip Consul's folders only if they cannot write them.
 _FORMATS_WITH_FOLDERS = {"json", "yaml", "env", "properties"}
 
 _SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml"}

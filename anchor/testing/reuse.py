@@ -154,7 +154,7 @@ def _empty(cluster: Cluster) -> None:
     for node in cluster.nodes:
         node._request("clear_log")
     first = cluster.nodes[0]
-    users = probe.request(first.url, "GET", "/users").fields.get("users")  # 0.3.0 lacks the route
+    users = _call(first, "GET", "/users")["users"]
     if users or "witness" in _call(first, "GET", "/status"):
         # Only gRPC can delete a user's roles, and the witness's storage may be gone.
         raise ServerError("a user or a witness was added")

@@ -76,5 +76,5 @@ def test_every_spelling_prints_the_same_help_within_80_columns(name):
     expected = plan(f"{COMMAND_ALIASES.get(name, name)} --help")
     assert max(map(len, expected.text.splitlines())) <= 80
     assert plan(f"{name} -h") == expected
-    if name not in {*manual.pages(), *manual.MOVED_PAGES}:
+    if name not in {*manual.pages(), *manual.TOPICS}:
         assert plan(f"help {name}") == expected

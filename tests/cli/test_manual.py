@@ -86,25 +86,16 @@ def test_every_page_fits_a_terminal(name: str) -> None:
         assert "](" not in line, line
 
 
-RELEASED_PAGES = (
-    "architecture", "archive", "backups", "certificates", "client", "config", "console",
-    "containers", "control-plane", "diagnostics", "errors", "etcd", "flags", "guarantees",
-    "history", "http", "importing", "installation", "kubernetes", "limits", "locks", "membership",
-    "metrics", "migration", "monitoring", "operating", "overload", "packages", "performance",
-    "production", "promises", "scheduling", "security", "systemd", "testing", "troubleshooting",
-    "undo", "upgrading", "witness", "witness-storage",
-)  # fmt: skip
-
-
-@pytest.mark.parametrize("name", sorted({*RELEASED_PAGES, *manual.MOVED_PAGES}))
-def test_every_earlier_page_name_still_works(name: str) -> None:
+@pytest.mark.parametrize("name", manual.TOPICS)
+def test_every_topic_shows_a_page(name: str) -> None:
     shown = plan(f"help {name}")
     assert isinstance(shown, Show)
     assert shown.is_page
 
 
-def test_a_moved_page_starts_at_its_section() -> None:
-    assert plan("help undo").text.startswith("This is a part of the page 'history'.\n\n## Undoing")
+def test_a_topic_starts_at_its_section() -> None:
+    start = "This is a part of the page 'membership'.\n\n## Upgrading"
+    assert plan("help upgrading").text.startswith(start)
 
 
 def test_help_lists_the_pages_after_the_subcommands() -> None:

@@ -170,14 +170,12 @@ def test_a_write_in_doubt_at_shutdown_keeps_its_key(tmp_path):
     problem = json.loads(body)
     assert (problem["code"], problem["effect"]) == ("commit_unknown", "unknown")
     assert problem["detail"] == "the node is stopping; the write may have happened"
-    assert b"nothing was done" not in body  # which 0.4.0 matches
     assert key_after(status, body)
 
 
 @pytest.mark.usefixtures("patient")
 def test_only_the_effect_decides_whether_the_key_is_dropped():
-    old = {"code": "commit_unknown", "detail": "stopping; nothing was done", "retryable": False}
-    assert key_after(504, json.dumps(old).encode())
+    assert key_after(400, b'{"detail": "nothing was done", "retryable": false}')
     assert key_after(409, b'{"effect": "applied", "retryable": false}')
     assert not key_after(503, b'{"effect": "none", "retryable": true}')
 

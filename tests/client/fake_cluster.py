@@ -50,8 +50,8 @@ def is_for_a_hint(seen: ReceivedRequest) -> bool:
 class FakeCluster:
     """A thread-safe state machine, shared by fake nodes."""
 
-    def __init__(self, *, protocol_version: int = 3) -> None:
-        self.protocol_version = protocol_version
+    def __init__(self) -> None:
+        self.is_starting = False  # like a node that does not know the cluster's protocol yet
         self.cluster_id = "c1"
         self.leader_id = "n1"
         self.addresses: dict[str, str] = {}
@@ -78,7 +78,7 @@ class FakeCluster:
             if seen.target.startswith("/sessions"):
                 return self._sessions(seen)
             if is_for_a_hint(seen):
-                return json_reply({"code": "forbidden", "detail": "not for this user"}, 403)
+                return problem(403, "forbidden", detail="not for this user")
             assert seen.target.startswith("/kv/"), seen.target
             reply = self._read(seen) if seen.method == "GET" else self._write(seen)
             return replace(reply, headers={**reply.headers, "X-Raft-Leader": self.leader_id})
@@ -96,16 +96,13 @@ class FakeCluster:
                 "leader_id": self.leader_id,
                 "cluster_id": self.cluster_id,
                 "http_address": self.addresses[node_id],
-                "protocol_version": self.protocol_version,
                 "version": self.versions.get(node_id),
                 "peers": peers,
             }
         )
 
     def _sessions(self, seen: ReceivedRequest) -> Reply:
-        if self.protocol_version < 2:
-            return problem(404, "not_found")
-        if self.protocol_version < 3:
+        if self.is_starting:
             return problem(503, "upgrade_in_progress", retryable=True)
         if seen.method == "DELETE":
             session = self.sessions.get(seen.target.removeprefix("/sessions/"))
@@ -144,11 +141,7 @@ class FakeCluster:
     # ----------------------------------------------------------------- writes
 
     def _write(self, seen: ReceivedRequest) -> Reply:
-        is_deduplicated = seen.headers.keys() & {"X-Session", "Idempotency-Key"}
-        conditional = seen.headers.keys() & {"If-Match", "If-None-Match"}
-        if self.protocol_version < 3 and conditional:
-            return problem(503, "upgrade_in_progress", retryable=True)
-        if self.protocol_version < 3 and is_deduplicated:
+        if self.is_starting:
             return problem(503, "upgrade_in_progress", retryable=True)
         if "X-Session" in seen.headers:
             return self._in_session(seen)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import pickle
 
 import pytest
@@ -25,12 +24,6 @@ def reply(status: int, code: str, effect: Effect = Effect.NONE, **extra: object)
     return Reply(status, body=body, headers={"Content-Type": "application/problem+json"})
 
 
-def old_reply(status: int, code: str, detail: str, **extra: object) -> Reply:
-    """Return a response as 0.4.0 renders it."""
-    body = json.dumps({"code": code, "detail": detail, "retryable": False, **extra}).encode()
-    return Reply(status, body=body, headers={"Content-Type": "application/problem+json"})
-
-
 def check(error: ClientError, effect: Effect) -> None:
     copy = pickle.loads(pickle.dumps(error))  # noqa: S301 - its own data
     assert (copy.effect, str(copy)) == (effect, str(error))
@@ -47,7 +40,7 @@ def test_a_rejected_write_had_no_effect() -> None:
 
 @pytest.mark.parametrize(
     "rejection",
-    [reply(410, "session_expired"), old_reply(409, "sequence_gap", "a; nothing was done")],
+    [reply(410, "session_expired"), reply(409, "sequence_gap")],
 )
 def test_a_rejected_retry_leaves_the_first_attempt_in_doubt(rejection: Reply) -> None:
     with FakeNode([Act.CLOSE, rejection]) as node, Client(node.endpoint) as client:
@@ -65,14 +58,8 @@ def test_a_retry_can_learn_that_a_transaction_was_applied() -> None:
         assert describe_error(raised.value).startswith("failed: ")  # not "rejected"
 
 
-@pytest.mark.parametrize(
-    "stopped",
-    [
-        reply(503, "no_leader", Effect.PARTIAL, lines_done=1),
-        old_reply(503, "no_leader", "why; nothing was written", lines_done=1),
-    ],
-)
-def test_an_import_stays_partial_if_its_retry_does_nothing(stopped: Reply) -> None:
+def test_an_import_stays_partial_if_its_retry_does_nothing() -> None:
+    stopped = reply(503, "no_leader", Effect.PARTIAL, lines_done=1)
     with FakeNode([stopped, reply(507, "quota_exceeded")]) as node, Client(node.endpoint) as client:
         with pytest.raises((NoLeader, Refused)) as raised:
             client.load(LINE)

@@ -8,7 +8,6 @@ import pytest
 
 import anchor.client
 from anchor.client import BadCredentials, Client, ClientError, Refused, Unreachable
-from anchor.client.http import connections
 from tests.client.fakes import Act, FakeNode, Reply, problem
 
 CALLS = [
@@ -41,10 +40,10 @@ def test_broken_connection_raises_an_exported_error(act, virtual_sleep):
             assert caught.typename in anchor.client.__all__
 
 
-def test_connection_broken_is_caught_by_its_old_and_new_names(closed_endpoint):
+def test_connection_broken_is_a_kind_of_unreachable(closed_endpoint):
     with Client(closed_endpoint) as client, pytest.raises(Unreachable) as caught:
         client.ping(closed_endpoint)
-    assert caught.type is anchor.client.ConnectionBroken is connections.Broken
+    assert caught.type is anchor.client.ConnectionBroken
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)  # noqa: S301
 
 

@@ -40,7 +40,7 @@ SCRIPT_MATCH = re.compile(
 )
 
 MAY_MATCH = {
-    "client/http/old_nodes.py": "released nodes, whose texts are fixed",
+    "client/http/etcd_errors.py": "etcd's API, whose texts are fixed",
     "api/admin/top.py": "Python's codecs",
     "formats/documents.py": "the parsers; it only joins their lines",
     "node/witness/stores/cluster.py": "the client; it only renames a flag in a hint",
@@ -97,7 +97,7 @@ def test_no_module_states_an_effect_or_matches_a_message() -> None:
     found = []
     for path in (each for package in PACKAGES for each in (SOURCE / package).rglob("*.py")):
         name, tree = str(path.relative_to(SOURCE)), ast.parse(path.read_bytes())
-        if not name.startswith("api/openapi/") and name != "client/http/old_nodes.py":
+        if not name.startswith("api/openapi/"):
             found += [f"{name}:{line}: use Effect.explain" for line in phrases(tree)]
         if name not in MAY_MATCH:
             found += [f"{name}:{line}: give the error a field" for line in matches(tree)]

@@ -40,7 +40,7 @@ def test_help_lists_every_page_that_a_message_names() -> None:
     pattern = re.compile(r"(?:['`]|anchor\.pyz |\{program\} )help ([a-z][a-z-]+)")
     named = {name for file in files for name in pattern.findall(file.read_text())}
     shortcuts = {"flags", "connecting", "etcd-tls"}  # for `--help`, and for TLS errors
-    assert named - {*manual.pages()} == shortcuts <= manual.MOVED_PAGES.keys()
+    assert named - {*manual.pages()} == shortcuts <= manual.TOPICS.keys()
 
 
 def test_the_readme_marks_its_start_and_test_commands() -> None:

@@ -172,7 +172,7 @@ def test_a_file_that_starts_like_another_format_is_read_as_its_own(name, text, e
 
 
 @pytest.mark.parametrize("name", ["a.toml", "a.yaml", "a.ini", "-"])
-def test_assignments_are_read_as_released_versions_did_without_the_new_flags(name):
+def test_assignments_are_read_as_env_without_further_flags(name):
     assert keys_of(name, 'a="x"\nb=[1,2]\n') == {"a": "x", "b": "[1,2]"}
 
 

@@ -96,8 +96,8 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     """Return a file's content in chunks of about ``size`` bytes. Raises ImportFormatError.
 
     Without a ``kind`` from FORMATS, the content decides the format, and ``name`` distinguishes
-    formats that look alike. Released versions read every file of ``NAME=value`` lines as ``.env``,
-    which stays so unless ``is_strict``.
+    formats that look alike. Every file of ``NAME=value`` lines is read as ``.env``, unless
+    ``is_strict``.
     """
     head = file.read(max(size, _MIN_HEAD_BYTES))
     if is_bbolt(head):

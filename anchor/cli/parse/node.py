@@ -33,7 +33,7 @@ def add_image_defaults(sources: Sources, *, has_arguments: bool) -> None:
     """Name a single node in the container image, unless a flag, a variable or the file does.
 
     A node with peers needs an ID and an address of its own. But a container that is given neither,
-    and no arguments, gets the defaults in any case, as in 0.7.0.
+    and no arguments, gets the defaults in any case.
     """
     is_default_command = not (has_arguments or sources.given.keys() & {"id", "advertise"})
     if is_default_command or sources.is_unset("peers"):

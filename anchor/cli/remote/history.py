@@ -83,7 +83,7 @@ class ClusterSource:
 
     def export(self, prefix: bytes, at: Point | None) -> Iterator[bytes]:
         """Yield one node's export."""
-        # Released servers export at a revision, but cannot resolve a point.
+        # An age would name a different revision in each of the two requests below.
         revision = (at.revision if at else None) or revision_of(self._client, at, self._consistency)
         await_history(self._client, prefix, revision, self._consistency)
         parameters = {"prefix": prefix, "revision": revision}
@@ -141,7 +141,7 @@ def await_history(client: Client, prefix: bytes, revision: int | None, consisten
     """Show progress while a node reads the changes since a revision. Raises ClientError.
 
     That may take longer than a request's timeout. The node keeps the result for the reads that
-    follow, and those report any refusal. Releases up to 0.6.0 refuse the parameter.
+    follow, and those report any refusal.
     """
     if not revision:
         return

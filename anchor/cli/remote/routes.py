@@ -24,8 +24,7 @@ if TYPE_CHECKING:
 def fetch(client: Client, route: str, **parameters: str | bytes | int | None) -> dict[str, Any]:
     """Return the document of a route, from any endpoint. Parameters that are None are omitted.
 
-    ``consistency`` is sent as a header.
-    Raises ClientError, with the code ``upgrade_in_progress`` if the nodes are too old.
+    ``consistency`` is sent as a header. Raises ClientError.
     """
     consistency = parameters.pop("consistency", None)
     headers = {} if consistency is None else {"X-Consistency": str(consistency)}

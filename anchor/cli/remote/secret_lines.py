@@ -6,7 +6,7 @@ import json
 from base64 import b64encode
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.entries import bytes_of
+from anchor.client.http.responses import bytes_of
 from anchor.conventions.json_fields import parse_request
 from anchor.conventions.text import is_encrypted
 

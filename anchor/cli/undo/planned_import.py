@@ -19,7 +19,8 @@ from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.coordination import ImportGuard, SkippedKeys
 from anchor.cli.undo.dialog import Wording, carry_out
 from anchor.cli.undo.plan import MEMORY_BYTES, Plan
-from anchor.client.entries import Difference, bytes_of
+from anchor.client.entries import Difference
+from anchor.client.http.responses import bytes_of
 from anchor.conventions.json_fields import parse_request
 from anchor.conventions.text import counted, is_encrypted, printable
 from anchor.formats.text import ImportFormatError

@@ -13,7 +13,6 @@ import math
 from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
-from anchor.client.http.connections import READINESS as READINESS  # noqa: PLC0414 - a released name
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

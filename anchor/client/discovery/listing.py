@@ -137,7 +137,7 @@ async def check_last_addresses(
     Only a reader that would keep that list needs this. Raises ClientError.
     """
     events, others = [], _OtherServices(operations, listing)
-    with suppress(Refused):  # An older cluster has no history.
+    with suppress(Refused):  # The history may be compacted or denied.
         events = await _read_events(operations, prefix, listing.revision)
     for each in floor.last_departures(events):
         if floor.is_reused(each, *await others.look_up(each.key, each.address)):

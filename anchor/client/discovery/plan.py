@@ -27,7 +27,7 @@ import math
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.client.entries import bytes_of
+from anchor.client.http.responses import bytes_of
 from anchor.client.transactions import Key
 from anchor.conventions.instance_states import FORGET_SECONDS, parse_record, state_keys
 

@@ -6,17 +6,7 @@ from datetime import datetime, timedelta
 from typing import TypeAlias
 
 from anchor.client.http.arguments import to_revision, wrong_type
-from anchor.conventions.points import (
-    CLOCK_SKEW_MS,
-    MAX_LENGTH,
-    Point,
-    format_time,
-    parse_point,
-    point_of,
-)
-
-# Releases offered all these names here.
-__all__ = ["CLOCK_SKEW_MS", "Point", "PointLike", "format_time", "parse_point", "to_point"]
+from anchor.conventions.points import MAX_LENGTH, Point, point_of
 
 PointLike: TypeAlias = int | str | datetime | timedelta | Point
 

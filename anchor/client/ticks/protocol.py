@@ -24,9 +24,9 @@ from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client.clock import clock
-from anchor.client.entries import entry_of, path_of
+from anchor.client.entries import entry_of
 from anchor.client.errors import ClientError, Refused
-from anchor.client.http.arguments import to_bytes
+from anchor.client.http.arguments import path_of, to_bytes
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import PARSE_ERRORS, is_transient, revision_of
 from anchor.client.ticks.schedule import seconds_of, to_datetime, to_ms

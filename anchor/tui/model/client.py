@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client import Client, Unreachable, internal
 from anchor.client.editing import save_edit
-from anchor.client.entries import HistoryChange, entry_of, page_of, path_of
+from anchor.client.entries import HistoryChange, entry_of, page_of
+from anchor.client.http.arguments import path_of
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import json_object, not_anchor, parsing, revision_of
 from anchor.client.partial_listing import page_request, readable_page

@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from anchor.client import Client
-from anchor.client.entries import bytes_of
+from anchor.client.http.responses import bytes_of
 from tests.cli.processes import COMMAND, environment, read_until, run
 from tests.cluster.processes import running_cluster
 

@@ -30,9 +30,9 @@ def _small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def bad_line(number: int) -> Reply:
     """Return a node's error response for an invalid line."""
-    rejected = problem(400, "bad_request", detail=f"line {number}: it is odd")
-    body = {**json.loads(rejected.body), "lines_done": number - 1}
-    return Reply(400, json.dumps(body).encode(), rejected.headers)
+    fields = {"position": f"line {number}", "line": number, "lines_done": number - 1}
+    fields |= {"reason": "it is odd", "effect": "partial" if number > 1 else "none"}
+    return problem(400, "bad_request", detail=f"line {number}: it is odd", **fields)
 
 
 def import_file(node: FakeNode, file: Path) -> None:

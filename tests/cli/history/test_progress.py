@@ -36,7 +36,7 @@ def test_ls_shows_how_much_of_the_history_was_read(output_of):
     assert output_of("ls --revision 2", replies, is_terminal=False) == ("a\n", "")
 
 
-def test_ls_works_with_a_release_that_reports_no_progress(output_of):
+def test_ls_works_although_the_request_for_progress_is_rejected(output_of):
     assert output_of("ls --revision 2", [problem(400, "bad_request"), LISTING]) == ("a\n", "")
 
 

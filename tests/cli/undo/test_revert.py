@@ -8,7 +8,7 @@ import pytest
 from anchor.cli.undo.plan import differences, is_skipped
 from anchor.client import Key
 from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
-from tests.client.fakes import Act, FakeNode, json_reply, problem
+from tests.client.fakes import Act, FakeNode, json_reply
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -95,20 +95,20 @@ def test_expiring_keys_are_skipped_and_may_change_meanwhile(
     assert not client.entry(app + "overwritten").expires
 
 
-def test_long_range_is_reverted_on_a_node_that_cannot_omit_expiring_keys(anchor):
+def test_long_range_omits_expiring_keys(anchor):
     page = {"from": 2, "to": 9000, "restricted": False, "next": None, "differences": []}
 
     def respond(seen):
         if seen.target.startswith("/revision"):
             return json_reply({"revision": 2 if seen.target.endswith("=2") else 9000})
         if seen.target.startswith("/diff"):
-            return problem(400, "bad_request") if "expiring" in seen.target else json_reply(page)
+            return json_reply(page)
         return Act.SERVE
 
     with FakeNode(respond) as node:
         result = anchor("revert", "--all", "--to", 2, "--dry-run", endpoints=node.endpoint)
     assert result.code == 0, result
-    assert ["expiring=false" in each.target for each in node.seen[-2:]] == [True, False]
+    assert "expiring=false" in node.seen[-1].target
 
 
 def test_prefix_that_is_too_large_for_a_condition_is_reverted(anchor, client, app):

@@ -7,7 +7,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from anchor.client import LogIndex
-from anchor.client.history.points import CLOCK_SKEW_MS, parse_point, to_point
+from anchor.client.history.points import to_point
+from anchor.conventions.points import CLOCK_SKEW_MS, parse_point
 
 NOW_MS = int(datetime(2026, 12, 1, tzinfo=UTC).timestamp()) * 1000
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"  # needs no time zone database

@@ -170,7 +170,7 @@ def test_idle_registrations_only_renew(node, web, await_rounds, monkeypatch):
 def test_the_key_returns_after_it_was_deleted_or_overwritten(
     node, admin, web, monkeypatch, has_revisions
 ):
-    if not has_revisions:  # as with a released node
+    if not has_revisions:  # as for a session with too many keys
         monkeypatch.setattr(manager.Session, "renew", AsyncMock(return_value=None))
     with Client(node.url) as client, client.register(web, A, ttl=LONG) as one:
         key, value, session = one.key, admin.get(one.key), session_of(admin, one.key)

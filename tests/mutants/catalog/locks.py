@@ -25,9 +25,11 @@ LOCKS = (
     Mutant(
         "lock-queue-by-key",
         "the lock queue is ordered by key instead of by create revision",
-        "client/core/lock_queue.py",
-        "key=lambda each: each.create_revision",
-        "key=lambda each: each.key",
+        "node/reads/lock_queues.py",
+        "key=lambda each: (arrivals[each].token, each)):\n"
+        "            last = next(reversed((self.waiters or self.holders).values()), None)\n"
+        "            is_in_order &= last is None or last.token <= arrivals[key].token",
+        "key=lambda each: each):",
         Simulated(plans.LOCK_CONTENTION, "lock granted out of order"),
     ),
     Mutant(
@@ -53,14 +55,6 @@ LOCKS = (
         "        except BaseException:\n            await self.release()\n            raise",
         "        except BaseException:\n            self._session = None\n            raise",
         Simulated(plans.LOCK_CONTENTION, "session leaked"),
-    ),
-    Mutant(
-        "semaphore-ignores-other-limits",
-        "a client joins the holders although that exceeds the limit of one of them",
-        "client/core/lock_queue.py",
-        "lowest = min(lowest, limit)",
-        "lowest = limit",
-        Simulated(plans.SEMAPHORE_CONTENTION, "lock granted out of order"),
     ),
     Mutant(
         "semaphore-slot-outlasts-its-session",

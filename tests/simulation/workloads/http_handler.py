@@ -8,16 +8,13 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Callable
-from functools import partial
 from http.client import HTTPMessage
-from typing import cast
 from urllib.parse import parse_qs
 
 from anchor.api.http.responses import Problem, json_response, not_found, ok
 from anchor.api.http.responses import Response as ApiAnswer
 from anchor.api.http.revision_header import revision_header
-from anchor.api.http.target import parse_duration, parse_key
-from anchor.api.kv import listing
+from anchor.api.http.target import parse_key
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.transactions import operation_results
 from anchor.api.kv.watch_format import value_fields
@@ -27,10 +24,7 @@ from anchor.client.http.connections import ConnectionBroken, Request, Response
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
     CloseSession,
-    Expiry,
     KeepAlive,
-    KeyValue,
-    ListQuery,
     OpenSession,
     Result,
     SessionResult,
@@ -38,22 +32,18 @@ from anchor.fsm import (
     Status,
     encode_command,
     fingerprint_of,
-    list_keys,
     session_id,
     written_keys,
 )
 from anchor.node.consistency import Consistency
-from anchor.node.reads.listing import KeyPage, ReadPosition, page_of
 from anchor.node.reads.session_keys import SessionKeys
-from anchor.node.store import Store
-from anchor.replica.errors import Compacted, NodeError, NoLeader
+from anchor.replica.errors import NodeError, NoLeader
 from tests.raft.invariants import require
 from tests.simulation.workloads.http_stream import read_queue, state_of
-from tests.simulation.world.etcd_store import StoredView, machine_store
+from tests.simulation.world.etcd_store import machine_store
 from tests.simulation.world.node import Node
 
 REQUEST_TIMEOUT_MS = 2500.0
-POLL_MS = 30.0
 MAX_SESSIONS = 100
 LIMITS = Limits()
 
@@ -81,7 +71,7 @@ class RequestHandler:
         self._rng = rng
         self._respond = respond
         self._is_resolved = False
-        self._build_response: Callable[[object], ApiAnswer | None] = lambda _: ok()
+        self._build_response: Callable[[object], ApiAnswer] = lambda _: ok()
 
     def handle(self) -> None:
         """Dispatch the request."""
@@ -104,8 +94,7 @@ class RequestHandler:
         elif path == "/txn":
             self._transact()
         else:
-            read = partial(self._list, query) if path == "/kv" else partial(self._read, path, query)
-            self._build_response = lambda _: read()
+            self._build_response = lambda _: self._read(path)
             node.read(Consistency.LINEARIZABLE, self)
 
     def resolve(self, outcome: object) -> None:
@@ -125,8 +114,7 @@ class RequestHandler:
             response = Problem(error.status, error.code, str(error)).to_response(None)
         except Problem as problem:
             response = problem.to_response(None)
-        if response is not None:
-            self._finish(response)
+        self._finish(response)
 
     def _finish(self, response: ApiAnswer) -> None:
         headers = HTTPMessage()
@@ -156,7 +144,7 @@ class RequestHandler:
             assert isinstance(result, SessionResult)
             if result.status is not Status.DONE:
                 raise Problem(410, "session_expired", "nothing was done")
-            if session.token % 4 == 0:  # as a released node responds
+            if session.token % 4 == 0:  # as for a session with too many keys
                 return json_response({})
             keys = SessionKeys(self._node.replica.machine)
             return json_response({"mod_revisions": keys.mod_revisions(session_id(*session))})
@@ -202,34 +190,9 @@ class RequestHandler:
             {"holders": len(keys), "key": "".join(keys[:1]), "key_encoding": "utf-8"}
         )
 
-    def _list(self, query: str) -> ApiAnswer:
-        store = cast("Store", CurrentState(self._node))
-        return listing.list_keys(store, LIMITS, query.encode(), Consistency.LINEARIZABLE)
-
-    def _read(self, path: str, query: str) -> ApiAnswer | None:
-        """Read a key. With a query, start a long poll for a change and return None."""
-        key, machine = parse_key(path.encode(), LIMITS.max_key_bytes), self._node.replica.machine
-        if not query:
-            return self._describe(key, machine.get(key))
-        parameters = parse_qs(query)
-        since = int(parameters["since"][0])
-        if since < machine.compacted:
-            raise Compacted(machine.compacted)
-        deadline_ms = self._node.clock_ms() + 1000 * parse_duration(
-            parameters["wait"][0].encode(), "wait"
-        )
-        self._poll(key, machine.get_as_of(key, since), deadline_ms)
-        return None
-
-    def _poll(self, key: bytes, before: KeyValue | None, deadline_ms: float) -> None:
+    def _read(self, path: str) -> ApiAnswer:
+        key = parse_key(path.encode(), LIMITS.max_key_bytes)
         stored = self._node.replica.machine.get(key)
-        has_changed = (stored and stored.mod_index) != (before and before.mod_index)
-        if has_changed or self._node.clock_ms() >= deadline_ms:
-            self._finish(self._describe(key, stored))
-        else:
-            self._node.after(POLL_MS, partial(self._poll, key, before, deadline_ms))
-
-    def _describe(self, key: bytes, stored: KeyValue | None) -> ApiAnswer:
         if stored is None:
             response = not_found("there is no such key").to_response(None)
         else:
@@ -242,24 +205,3 @@ class RequestHandler:
 def _reject_before_upgrade(_: object) -> ApiAnswer:
     """Respond as a node does before the cluster has revisions."""
     raise Problem(503, "upgrade_in_progress", "nothing was done", retryable=True)
-
-
-class CurrentState:
-    """A node's current state, as the store for the API's key listing."""
-
-    def __init__(self, node: Node) -> None:
-        self._node = node
-        self.reads = self.state = self
-
-    def keys(
-        self, key_range: ListQuery, limit: int, _: Consistency, _seconds: float, _revision: int = 0
-    ) -> KeyPage:
-        """List keys."""
-        machine = self._node.replica.machine
-        machine.flush()
-        position = ReadPosition(machine.applied_index, machine.revision)
-        return page_of(list_keys(StoredView(self._node), key_range), limit, position, lambda: None)
-
-    def seconds_left(self, _: Expiry) -> float:
-        """Return 0: lock clients ignore the remaining TTL."""
-        return 0.0

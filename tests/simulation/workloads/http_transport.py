@@ -10,7 +10,6 @@ import random
 from collections.abc import Awaitable, Callable
 
 from anchor.client.clock import clock
-from anchor.client.errors import Refused
 from anchor.client.http.connections import (
     ConnectionBroken,
     ExchangeError,
@@ -19,7 +18,6 @@ from anchor.client.http.connections import (
     Response,
 )
 from anchor.client.http.pool import SILENCE_SECONDS
-from anchor.client.http.responses import UPGRADING
 from tests.simulation.workloads.http_handler import RequestHandler
 from tests.simulation.workloads.http_stream import TurnStream
 from tests.simulation.workloads.process import Process, Signal
@@ -30,7 +28,6 @@ from tests.simulation.world.node import Node
 LOSS_PROBABILITY = 0.02  # for each request and each response
 DELAY_PROBABILITY = 0.03
 MAX_DELAY_MS = 1500.0
-RELEASED_PROBABILITY = 0.3  # that a process finds no routes below /locks/
 
 
 class SimulatedConnections:
@@ -42,7 +39,6 @@ class SimulatedConnections:
         self._rng = rng
         self._used: set[str] = set()  # sessions
         self._closed: set[str] = set()
-        self._has_released_nodes = rng.random() < RELEASED_PROBABILITY
 
     @property
     def open_sessions(self) -> set[str]:
@@ -67,8 +63,6 @@ class SimulatedConnections:
         """Send a request and wait for the response, like ``Connections.exchange``."""
         self._process.check_alive()
         self._track_session(request)
-        if self._has_released_nodes and request.path.startswith("/locks/"):
-            raise Refused(UPGRADING, "a node runs an older version", 404)
         deadline = clock() + timeout
         response_signal = Signal[Response | ExchangeError](self._process)
         self._deliver(self._arrive, self._cluster.nodes[endpoint], request, response_signal)

@@ -10,7 +10,8 @@ from anchor.cli.remote.history import list_pages, prefix_of
 from anchor.cli.remote.routes import reading
 from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.output import OK, Row, table, write, write_json
-from anchor.client.entries import bytes_of, seconds_left_in
+from anchor.client.entries import seconds_left_in
+from anchor.client.http.responses import bytes_of
 from anchor.conventions.text import printable
 from anchor.conventions.units import format_short_duration
 
@@ -41,8 +42,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
 
 
 def _complete(lock: dict[str, Any]) -> dict[str, Any]:
-    holder = lock.pop("holder")  # Releases without semaphores have no list of holders.
-    return lock | {"holders": lock.get("holders", [holder]), "waiters": len(lock["waiting"])}
+    del lock["holder"]  # It is the first of the holders.
+    return lock | {"waiters": len(lock["waiting"])}
 
 
 def _rows(lock: dict[str, Any]) -> Iterator[Row]:

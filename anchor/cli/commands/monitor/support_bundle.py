@@ -1,7 +1,7 @@
 """Writes the support bundle: a gzipped tar archive of the cluster's diagnostics.
 
 Each member's status and settings come with the findings. Its metrics and events come from its own
-client port, as does the status of a member that is too old for the checks. A part that cannot be
+client port, as does the status of a member that has sent no report. A part that cannot be
 read is listed in the manifest, because a broken cluster is when a bundle is needed.
 
 The routes that a bundle reads return no values and no credentials by design. Three kinds of text

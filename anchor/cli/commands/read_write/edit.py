@@ -37,7 +37,7 @@ from anchor.cli.terminal.output import (
     write,
 )
 from anchor.client import ClientError
-from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
+from anchor.client.editing import EditConflictError, save_edit
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import describe_unusable_secret, is_encrypted
 from anchor.formats.syntax.checker import review_edit
@@ -234,8 +234,6 @@ def _save(
         return save_edit(client, key, original, edited, message)
     except EditConflictError as error:
         raise _NotSavedError(str(error), PRECONDITION_FAILED) from None
-    except UnsupportedEditError as error:
-        raise _NotSavedError(str(error)) from None
 
 
 SUBCOMMANDS = {

@@ -63,9 +63,9 @@ from anchor.cli.terminal.output import (
 )
 from anchor.cli.terminal.streams import file_type
 from anchor.client import ClientError, PreconditionFailed, Refused, internal
-from anchor.client.entries import bytes_of
 from anchor.client.http.arguments import message_headers, path_of
 from anchor.client.http.connections import Request
+from anchor.client.http.responses import bytes_of
 from anchor.client.sync_io import run_sync
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.effects import Effect

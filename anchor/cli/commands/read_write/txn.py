@@ -11,8 +11,7 @@ from anchor.cli.remote.secrets import check_plain_writes, reject_ciphertext
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
 from anchor.cli.terminal.streams import STDIO, open_input
-from anchor.client.entries import bytes_of
-from anchor.client.http.responses import PARSE_ERRORS
+from anchor.client.http.responses import PARSE_ERRORS, bytes_of
 from anchor.conventions.effects import Effect
 from anchor.conventions.json_fields import parse_request
 from anchor.conventions.text import describe_unusable_secret, is_encrypted

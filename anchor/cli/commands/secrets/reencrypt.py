@@ -24,7 +24,7 @@ from anchor.cli.remote.secrets import decrypted, encrypted
 from anchor.cli.terminal.errors import SecretError, describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, PRECONDITION_FAILED, write_keys
 from anchor.client import DecryptionError
-from anchor.client.editing import EditConflictError, UnsupportedEditError, save_edit
+from anchor.client.editing import EditConflictError, save_edit
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import UTF_16_PREFIX, counted, is_encrypted, printable
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
@@ -79,7 +79,7 @@ def _reencrypt_prefix(client: Client, plan: RunSubcommand) -> int:
             if _reencrypt_key(client, plan, key):
                 write_keys([key])
                 count += 1
-        except (EditConflictError, UnsupportedEditError) as error:
+        except EditConflictError as error:
             return fail(subject, f"stopped at {os.fsdecode(key)}: {error}", PRECONDITION_FAILED)
     print(f"{counted(count, 'value is', 'values are')} re-encrypted", flush=True)
     return OK

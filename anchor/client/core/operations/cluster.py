@@ -47,7 +47,7 @@ class ClusterOperations(BaseOperations):
         await self._caller.check_alive(self._endpoints.endpoint_for(endpoint))
         return True
 
-    see_that_it_works = ping  # The name is released.
+    see_that_it_works = ping  # The manual shows this name too.
 
     async def why_not_ready(self, endpoint: str, *, timeout: float | None = None) -> str | None:
         """Return why a node is not ready to serve, or None if it is ready."""
@@ -164,7 +164,7 @@ class ClusterOperations(BaseOperations):
         A denial would appear in the audit log. It is still possible if the permissions are unknown.
         """
         if self._has_credentials:
-            with suppress(Refused):  # An old node or a proxy may lack the route.
+            with suppress(Refused):  # A proxy may block the route.
                 keys, prefixes = read_grants_in(await self._call(WHOAMI, None))
                 return lambda key: key.startswith(prefixes) or key in keys
         return lambda _key: True
