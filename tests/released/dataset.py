@@ -1,18 +1,31 @@
-"""Stores a sample of every kind of client data, and reads all of it back for comparison."""
+"""Stores a sample of every kind of client data, and reads all of it back for comparison.
+
+This module has what every release stores: keys, sessions and idempotency keys. ``features.py`` adds
+users, tokens, issuers, leases, large values, and the records of rollouts and schedules.
+"""
 
 from __future__ import annotations
 
 import json
 from base64 import b64decode
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote_from_bytes
 
+from tests.cluster.harness.secure import make_secure
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.released.features import Check, Site, store_features
+from tests.released.running import require_sources
+from tests.released.versions import since
+from tests.security.pki import create_pki
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
+    from pathlib import Path
 
-    from tests.cluster.processes import Cluster, NodeProcess
+    from tests.cluster.processes import NodeProcess
+    from tests.released.versions import Released
 
 STALE = {"X-Consistency": "stale"}  # read this node's own state
 BINARY_KEYS = (b"\x00", bytes(range(256)), b"\xff" * 4096, b"a/../b?c#d%", "schlüssel".encode())
@@ -39,16 +52,69 @@ class RetryResponse(NamedTuple):
     replayed: str | None
 
 
-def store_sample_data(cluster: Cluster) -> list[Write]:
-    """Write through all nodes and return the retryable writes.
+class _Connection:
+    """A persistent connection, because a TLS handshake costs more than a request."""
+
+    def __init__(self, node: NodeProcess) -> None:
+        self._connection = node.connection(RESPONSE_SECONDS)
+        self._token = {"Authorization": f"Bearer {node.token}"} if node.token else {}
+
+    def request(
+        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
+    ) -> tuple[int, dict[str, str], bytes]:
+        self._connection.request(method, path, body, {**self._token, **headers})
+        response = self._connection.getresponse()
+        return response.status, dict(response.getheaders()), response.read()
+
+    def close(self) -> None:
+        self._connection.close()
+
+
+class Sample(NamedTuple):
+    """What a release has stored, as that release itself reads it."""
+
+    retries: list[Write]
+    dataset: Dataset
+    checks: list[Check]
+
+    def check(self, node: NodeProcess) -> None:
+        """Check that a node of this version has the same data, and can use it. This changes it."""
+        assert read_dataset(node, self.retries) == self.dataset
+        for check in self.checks:
+            check(site_of(node))
+
+
+@contextmanager
+def released_cluster(directory: Path, released: Released) -> Iterator[Cluster]:
+    """Run three nodes of a release, with TLS if it has that."""
+    flags = "--snapshot-entries", "50"
+    with Cluster(directory, 3, *flags, sources=require_sources(released)) as cluster:
+        if released in since("0.1.0-protocol4"):
+            certificates = create_pki(directory / "secure", *(n.node_id for n in cluster.nodes))
+            for node in cluster.nodes:
+                make_secure(node, certificates)
+        cluster.start()
+        yield cluster
+
+
+def site_of(node: NodeProcess) -> Site:
+    """Return the site of a node in the directory of a ``released_cluster``."""
+    return Site(node, node.directory.with_name("secure"))
+
+
+def store_sample_data(cluster: Cluster, released: Released) -> Sample:
+    """Write through all nodes of a ``released_cluster``.
 
     Afterwards each node has a snapshot and log entries beyond it.
     """
     first, second, third = cluster.nodes
-    _store_keys(first)
+    checks = store_features(site_of(first), released)
+    with closing(_Connection(first)) as connection:
+        _store_keys(connection)
     retries = [*_writes_in_sessions(second), *_idempotent_writes()]
-    for write in retries:
-        _request(third, *write)
+    with closing(_Connection(third)) as connection:
+        for write in retries:
+            _request(connection, *write)
     closed_session = next(
         write.headers["X-Session"] for write in retries if "X-Session" in write.headers
     )
@@ -61,10 +127,10 @@ def store_sample_data(cluster: Cluster) -> list[Write]:
 
     eventually("every node has a snapshot and later entries", has_snapshots_and_log)
     cluster.wait_until_caught_up()
-    return retries
+    return Sample(retries, read_dataset(second, retries), checks)
 
 
-def _store_keys(node: NodeProcess) -> None:
+def _store_keys(node: _Connection) -> None:
     """Store text and binary keys; overwrite, delete and recreate some of them."""
     for number in range(100):
         _request(node, "PUT", f"/kv/plain/{number % 60}", {}, b"%d" % number)
@@ -111,7 +177,7 @@ def path_of(key: bytes) -> str:
 
 
 def _request(
-    node: NodeProcess,
+    node: NodeProcess | _Connection,
     method: str,
     path: str,
     headers: Mapping[str, str] | None = None,
@@ -138,14 +204,15 @@ class Dataset(NamedTuple):
 
 def read_dataset(node: NodeProcess, retries: list[Write]) -> Dataset:
     """Read all data. Retrying the writes changes nothing, because they were already applied."""
-    listed = list(_list_keys(node))
-    return Dataset(
-        [_without_revisions(entry) for entry in listed],
-        [_without_revisions(_read(node, entry)) for entry in listed],
-        _request(node, "GET", "/kv", STALE | {"Accept": "application/x-ndjson"}),
-        [_retry(node, write) for write in retries],
-        (node.status() or {})["sessions"],
-    )
+    with closing(_Connection(node)) as connection:
+        listed = list(_list_keys(connection))
+        return Dataset(
+            [_without_revisions(entry) for entry in listed],
+            [_without_revisions(_read(connection, entry)) for entry in listed],
+            _request(connection, "GET", "/kv", STALE | {"Accept": "application/x-ndjson"}),
+            [_retry(connection, write) for write in retries],
+            (node.status() or {})["sessions"],
+        )
 
 
 def _without_revisions(entry: Mapping[str, Any]) -> dict[str, Any]:
@@ -153,7 +220,7 @@ def _without_revisions(entry: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in entry.items() if not name.endswith("_revision")}
 
 
-def _list_keys(node: NodeProcess) -> Iterator[dict[str, Any]]:
+def _list_keys(node: _Connection) -> Iterator[dict[str, Any]]:
     """List all keys, page by page."""
     after = ""
     while True:
@@ -164,7 +231,7 @@ def _list_keys(node: NodeProcess) -> Iterator[dict[str, Any]]:
         after = f"&after={quote_from_bytes(_bytes(page['next'], page['next_encoding']), safe='')}"
 
 
-def _read(node: NodeProcess, entry: Mapping[str, Any]) -> dict[str, Any]:
+def _read(node: _Connection, entry: Mapping[str, Any]) -> dict[str, Any]:
     """Return the key's value and metadata."""
     path = path_of(_bytes(entry["key"], entry["key_encoding"]))
     found: dict[str, Any] = json.loads(
@@ -177,7 +244,7 @@ def _bytes(text: str, encoding: str) -> bytes:
     return text.encode() if encoding == "utf-8" else b64decode(text)
 
 
-def _retry(node: NodeProcess, write: Write) -> RetryResponse:
+def _retry(node: _Connection, write: Write) -> RetryResponse:
     method, path, headers, body = write
     status, found, response_body = node.request(method, path, body, dict(headers))
     code = json.loads(response_body)["code"] if status >= 400 else ""

@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster import forking
 from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import NodeProcess, bootstrap_single_node, command
+from tests.cluster.processes import Cluster, NodeProcess, bootstrap_single_node, command
 from tests.released.versions import RELEASED, ROOT, NoHistoryError, Released, sources_of
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
@@ -101,3 +102,22 @@ def restart(node: NodeProcess, sources: Path | None) -> None:
     node.stop()
     node.sources = sources
     node.start()
+
+
+def upgrade_after_full_stop(cluster: Cluster) -> None:
+    """Kill all nodes, start them with this version, and wait until they use its protocol."""
+    cluster.kill_all()
+    for node in cluster.nodes:
+        node.sources = None
+        node.start()
+    cluster.wait_until_healthy()
+    await_newest_protocol(*cluster.nodes)
+    cluster.wait_until_caught_up()
+
+
+def await_newest_protocol(*nodes: NodeProcess) -> None:
+    """Wait until the nodes report that the cluster uses this version's protocol."""
+    eventually(
+        "the protocol is upgraded",
+        lambda: all((n.status() or {}).get("protocol_version") == NEWEST_PROTOCOL for n in nodes),
+    )

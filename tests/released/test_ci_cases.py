@@ -11,7 +11,7 @@ from tests.released.running import require_sources
 from tests.released.versions import RELEASED, ROOT, SINCE_PROTOCOL_5
 
 DATA = "test_data_directories_and_a_backup_of_a_release_open_with_identical_contents"
-ARCHIVE = "test_rolling_upgrade_keeps_the_witness_and_leaves_no_gap_in_the_archive"
+ARCHIVE = "test_a_full_stop_keeps_the_witness_and_leaves_no_gap_in_the_archive"
 
 
 def collect(tier):

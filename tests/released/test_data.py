@@ -8,33 +8,34 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.released.dataset import Dataset, Write, read_dataset, store_sample_data
-from tests.released.running import run_script, run_snapshot
+from tests.cluster.harness.secure import make_secure
+from tests.cluster.processes import Cluster, NodeProcess
+from tests.released.dataset import Dataset, Sample, released_cluster, site_of, store_sample_data
+from tests.released.running import (
+    await_newest_protocol,
+    run_script,
+    run_snapshot,
+    upgrade_after_full_stop,
+)
+from tests.released.versions import Released
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 
 
 @pytest.mark.stored_data
 def test_data_directories_and_a_backup_of_a_release_open_with_identical_contents(
-    tmp_path: Path, sources: Path
+    tmp_path: Path, released: Released, sources: Path
 ) -> None:
     """The three members are killed, not stopped. This version must also serve their data."""
     backup = tmp_path / "backup"
-    with running_cluster(tmp_path, 3, "--snapshot-entries", "50", sources=sources) as cluster:
-        retries = store_sample_data(cluster)
-        node = cluster.nodes[1]
-        stored = read_dataset(node, retries)
-        run_snapshot(sources, "save", backup, "--endpoints", f"127.0.0.1:{node.http_port}")
+    with released_cluster(tmp_path, released) as cluster:
+        sample = store_sample_data(cluster, released)
+        site_of(cluster.nodes[1]).run("snapshot", "save", backup)
         cluster.kill_all()
         check_directories(cluster, sources)
-        for node in cluster.nodes:
-            node.sources = None
-            node.start()
-        cluster.wait_until_healthy()
-        cluster.wait_until_caught_up()
-        assert read_dataset(cluster.nodes[2], retries) == stored
-    check_backup(backup, sources, retries, stored)
+        upgrade_after_full_stop(cluster)
+        sample.check(cluster.nodes[2])
+    check_backup(backup, sources, sample)
 
 
 def check_directories(cluster: Cluster, sources: Path) -> None:
@@ -52,18 +53,21 @@ def check_directories(cluster: Cluster, sources: Path) -> None:
     assert new == old
 
 
-def check_backup(backup: Path, sources: Path, retries: list[Write], stored: Dataset) -> None:
+def check_backup(backup: Path, sources: Path, sample: Sample) -> None:
     """Check that both versions describe the backup alike, and that a restore has all data."""
     described = json.loads(run_snapshot(sources, "info", backup, "--json"))
     assert described.items() <= json.loads(run_snapshot(None, "info", backup, "--json")).items()
     ports = free_ports(2)
-    node = NodeProcess("restored", (ports[0], ports[1]), backup.with_name("restored"), [])
+    node = NodeProcess("node1", (ports[0], ports[1]), backup.with_name("restored"), [])
     flags = ("--id", node.node_id, "--port", node.port, "--dir", node.directory)
     run_snapshot(None, "restore", backup, *flags)
+    if (certificates := site_of(node).certificates).exists():
+        make_secure(node, certificates)
     node.start()
     try:
         eventually("it leads", lambda: (node.status() or {}).get("role") == "leader")
-        assert read_dataset(node, retries) == after_restore(stored)
+        await_newest_protocol(node)
+        sample._replace(dataset=after_restore(sample.dataset)).check(node)
     finally:
         node.kill()
 

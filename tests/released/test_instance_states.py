@@ -1,62 +1,95 @@
-"""Hosts are upgraded one by one, so each version must understand the other's instance states."""
+"""Instance states that a release has stored, and a service with hosts of both versions."""
 
 import json
 from contextlib import ExitStack
+from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.agent.discovery.programs import running
-from tests.cluster.processes import command
-from tests.released.running import run_subcommand, single_node
-from tests.released.versions import ROOT, SINCE_VERSION_0_6
+from tests.cluster.processes import NodeProcess, command
+from tests.released.running import only_last, run_subcommand, single_node, start
+from tests.released.versions import ROOT, since
 from tests.support.waiting import eventually
 
 ADDRESS, SECOND_ADDRESS = "127.0.0.7:80", "127.0.0.8:80"
 
 
-@pytest.mark.parametrize("released", SINCE_VERSION_0_6, ids=str)
-@pytest.mark.parametrize("is_reader_newer", [True, pytest.param(False, marks=pytest.mark.extended)])
-def test_each_version_reads_the_states_of_the_other(tmp_path, released, sources, is_reader_newer):
-    writer, reader = (sources, None) if is_reader_newer else (None, sources)
-    sick, template = tmp_path / "sick", tmp_path / "template"
-    template.write_text("{{ instances | map(attribute='address') | sort | join(' ') }}")
+class Service(NamedTuple):
+    """The service ``web``, through the subcommands of one version."""
 
-    def run(*words):
-        done = run_subcommand(reader, *words, f"--endpoints={node.url}")
+    node: NodeProcess
+    sources: Path | None
+
+    def run(self, *words):
+        done = run_subcommand(self.sources, *words, f"--endpoints={self.node.url}")
         assert done.returncode == 0, done.stderr
         return done.stdout.decode()
 
-    def register(address, *flags):
-        words = [*command(writer), "register", "web", address, "--ttl=3s", *flags]
-        return stack.enter_context(running(words, writer or ROOT, ANCHOR_ENDPOINTS=node.url))
+    def registered(self, address, *flags):
+        words = [*command(self.sources), "register", "web", address, "--ttl=3s", *flags]
+        return running(words, self.sources or ROOT, ANCHOR_ENDPOINTS=self.node.url)
 
-    def wait_for(state, output="", address=ADDRESS):
+    def wait_for(self, address, state, output=""):
         def has_state():
             return any(
                 (each["address"], each["state"]) == (address, state) and output in each["output"]
-                for each in json.loads(run("services", "--all", "--json"))["instances"]
+                for each in json.loads(self.run("services", "--all", "--json"))["instances"]
             )
 
         eventually(f"{address} is {state}", has_state, poll_seconds=0.5)
 
+
+@pytest.mark.parametrize("released", since("0.6.0"), ids=str)
+def test_a_maintenance_and_a_lost_instance_survive_a_full_stop(tmp_path, released, sources):
+    with single_node(tmp_path / "node", sources, released.protocol) as node:
+        old, new = Service(node, sources), Service(node, None)
+        with old.registered(ADDRESS), old.registered(SECOND_ADDRESS):
+            old.wait_for(ADDRESS, "healthy")
+            old.wait_for(SECOND_ADDRESS, "healthy")
+            old.run("services", "web", ADDRESS, "--maintenance=new disk")
+            old.wait_for(ADDRESS, "maintenance", "new disk")
+        node.kill_and_wait()
+        start(node, None, NEWEST_PROTOCOL)
+        new.wait_for(SECOND_ADDRESS, "lost")
+        with new.registered(ADDRESS):
+            new.wait_for(ADDRESS, "maintenance", "new disk")
+            new.run("services", "web", ADDRESS, "--resume")
+            new.wait_for(ADDRESS, "healthy")
+        new.run("services", "web", SECOND_ADDRESS, "--forget")
+        assert SECOND_ADDRESS not in new.run("services", "--all")
+
+
+@only_last
+@pytest.mark.parametrize("is_reader_newer", [True, False])
+def test_each_version_reads_the_states_of_the_other(tmp_path, sources, is_reader_newer):
+    """Each version registers one instance."""
+    sick, template = tmp_path / "sick", tmp_path / "template"
+    template.write_text("{{ instances | map(attribute='address') | sort | join(' ') }}")
+
     def kept():
         flags = f"--template={template}", "--min-healthy=100%", "--once", "--to=-"
-        return run("sync", "services/web/", *flags).split()
+        return reader.run("sync", "services/web/", *flags).split()
 
-    with single_node(tmp_path / "node", sources, released.protocol) as node, ExitStack() as stack:
-        register(SECOND_ADDRESS)
-        process = register(ADDRESS, f"--check=! cat {sick}", "--check-interval=0.1s")
-        wait_for("healthy", address=SECOND_ADDRESS)
-        wait_for("healthy")
-        run("services", "web", ADDRESS, "--maintenance=new disk")
-        wait_for("maintenance", "new disk")
+    with single_node(tmp_path / "node", None, NEWEST_PROTOCOL) as node, ExitStack() as stack:
+        old, new = Service(node, sources), Service(node, None)
+        writer, reader = (old, new) if is_reader_newer else (new, old)
+        stack.enter_context(reader.registered(SECOND_ADDRESS))
+        check = f"--check=! cat {sick}", "--check-interval=0.1s"
+        process = stack.enter_context(writer.registered(ADDRESS, *check))
+        writer.wait_for(SECOND_ADDRESS, "healthy")
+        reader.wait_for(ADDRESS, "healthy")
+        reader.run("services", "web", ADDRESS, "--maintenance=new disk")
+        reader.wait_for(ADDRESS, "maintenance", "new disk")
         assert kept() == [SECOND_ADDRESS]
-        run("services", "web", ADDRESS, "--resume")
-        wait_for("healthy")
+        reader.run("services", "web", ADDRESS, "--resume")
+        reader.wait_for(ADDRESS, "healthy")
         sick.write_text("no disk")
-        wait_for("failing", "no disk")
+        reader.wait_for(ADDRESS, "failing", "no disk")
         assert kept() == [ADDRESS, SECOND_ADDRESS]
         process.kill()
-        wait_for("lost")
-        run("services", "web", ADDRESS, "--forget")
+        reader.wait_for(ADDRESS, "lost")
+        reader.run("services", "web", ADDRESS, "--forget")
         assert kept() == [SECOND_ADDRESS]

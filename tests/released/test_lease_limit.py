@@ -4,11 +4,9 @@ import json
 
 import pytest
 
-from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster.processes import running_cluster
-from tests.released.running import restart
+from tests.released.running import upgrade_after_full_stop
 from tests.released.versions import PROTOCOL_6
-from tests.support.waiting import eventually
 
 
 def grant(node, lease):
@@ -23,18 +21,11 @@ def leases(node):
 
 
 @pytest.mark.parametrize("released", [PROTOCOL_6], ids=str)
-def test_members_evict_alike_until_the_upgrade_and_then_keep_stored_leases(tmp_path, sources):
+def test_old_entries_still_evict_leases_and_new_ones_do_not(tmp_path, sources):
     with running_cluster(tmp_path, 2, "--max-sessions=2", sources=sources) as cluster:
-        new, old = cluster.nodes
-        restart(new, None)
-        cluster.wait_until_healthy()
-        assert [grant(node, lease) for lease, node in enumerate((old, new, new, old), 1)] == [
-            200
-        ] * 4
-        cluster.wait_until_caught_up()
-        assert leases(old) == leases(new) == {3, 4}
-        restart(old, None)
-        cluster.wait_until_healthy()
-        eventually("it is upgraded", lambda: new.status()["protocol_version"] == NEWEST_PROTOCOL)
+        one, two = cluster.nodes
+        assert [grant(one, lease) for lease in (1, 2, 3, 4)] == [200] * 4
+        assert leases(one) == {3, 4}
+        upgrade_after_full_stop(cluster)
         assert [grant(node, 5) for node in cluster.nodes] == [429, 429]
-        assert leases(old) == leases(new) == {3, 4}
+        assert leases(one) == leases(two) == {3, 4}

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster.storage.erasing import write
 from tests.released.running import single_node, start
 from tests.released.versions import VERSION_0_5
@@ -18,21 +19,19 @@ def bytes_read(node):
 
 
 @pytest.mark.parametrize("released", [VERSION_0_5], ids=str)
-def test_each_version_reads_the_deletion_of_the_other(tmp_path, released, sources):
+def test_a_released_deletion_is_read_without_loading_it_for_each_key(tmp_path, released, sources):
     values = [Random(number).randbytes(VALUE_BYTES) for number in range(KEYS)]
     with single_node(tmp_path / "node", sources, released.protocol) as node:
-        for reader in (None, sources):
-            for number, value in enumerate(values):
-                write(node, "PUT", f"p/{number}", value)
-            revision = node.status()["revision"]
-            assert node.request("DELETE", "/kv?prefix=p/")[0] == 200
-            node.stop()
-            start(node, reader, released.protocol)
-            before = bytes_read(node)
-            for number, value in enumerate(values):
-                assert node.request("GET", f"/kv/p/{number}?revision={revision}")[2] == value
-                body = node.request("GET", f"/history?key=p/{number}&since={revision}")[2]
-                assert len(json.loads(body)["changes"]) == 1
-            if reader is None:  # What 0.5.0 reads depends on whether its tables were compacted.
-                # The margin is for imports and the scrub.
-                assert bytes_read(node) - before < 15 * KEYS * VALUE_BYTES
+        for number, value in enumerate(values):
+            write(node, "PUT", f"p/{number}", value)
+        revision = node.status()["revision"]
+        assert node.request("DELETE", "/kv?prefix=p/")[0] == 200
+        node.stop()
+        start(node, None, NEWEST_PROTOCOL)
+        before = bytes_read(node)
+        for number, value in enumerate(values):
+            assert node.request("GET", f"/kv/p/{number}?revision={revision}")[2] == value
+            body = node.request("GET", f"/history?key=p/{number}&since={revision}")[2]
+            assert len(json.loads(body)["changes"]) == 1
+        # The margin is for imports and the scrub.
+        assert bytes_read(node) - before < 15 * KEYS * VALUE_BYTES

@@ -7,18 +7,20 @@ import pytest
 from anchor.client import Client
 from anchor.fsm.mvcc.skip_index import MIN_SPAN_REVISIONS, SPAN_PREFIX
 from anchor.storage import DataDirectory
-from tests.cluster.processes import running_cluster
-from tests.released.members import FLAGS, compact_log, replace
-from tests.released.running import restart, run_subcommand
-from tests.released.versions import VERSION_0_6
+from tests.released.running import require_sources, restart, run_subcommand, single_node
+from tests.released.versions import VERSION_0_6, VERSION_0_7
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize("released", [VERSION_0_6], ids=str)
-def test_a_released_member_takes_the_index_in_a_snapshot_and_upgrades(tmp_path, released, sources):
+def test_an_index_that_a_downgrade_has_left_outdated_hides_no_change(tmp_path, released, sources):
+    """0.7.0 begins the index, 0.6.0 leaves its open span outdated, and this version continues."""
     written = []
 
     def change_setting_and_take_locks():
-        cluster.wait_until_healthy()
+        eventually(
+            "it is ready", lambda: node.status() and node.request("GET", "/readyz")[0] == 200
+        )
         with Client(node.url) as client:
             client.put("app/setting", str(len(written)))
             written.append(client.revision_at("now"))
@@ -28,21 +30,16 @@ def test_a_released_member_takes_the_index_in_a_snapshot_and_upgrades(tmp_path, 
             changes = client.log(expiring=False)  # of all keys, so that it relies on the index
             assert [each.revision for each in changes if each.key.startswith(b"app/")] == written
 
-    with running_cluster(tmp_path, 3, *FLAGS, f"--stay-at-protocol={released.protocol}") as cluster:
-        node = cluster.nodes[2]
+    with single_node(tmp_path / "node", sources, released.protocol) as node:
         change_setting_and_take_locks()
-        compact_log(cluster)
-        change_setting_and_take_locks()
-        replace(node, sources)
-        change_setting_and_take_locks()
-        listed = run_subcommand(None, "ls", "--at", written[0], "--endpoints", node.url)
-        assert listed.stdout == b"app/setting\n"
+        for version in (require_sources(VERSION_0_7), sources):
+            restart(node, version)
+            change_setting_and_take_locks()
         node.stop()
         with closing(DataDirectory.open(node.directory, node.node_id)) as directory:
             assert list(directory.state.iterate(SPAN_PREFIX))
         node.sources = None
         node.start()
         change_setting_and_take_locks()
-        for version in (sources, None):  # The release leaves an outdated open span.
-            restart(node, version)
-            change_setting_and_take_locks()
+        listed = run_subcommand(None, "ls", "--at", written[0], "--endpoints", node.url)
+        assert listed.stdout == b"app/setting\n"

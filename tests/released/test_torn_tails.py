@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from anchor.storage import CorruptionError
+from tests.released.running import only_last
 from tests.storage.builders import NODE_ID, opened
 from tests.storage.torn_tails import PAGE_BYTES, newest_log, records_end, zero
 
@@ -30,6 +31,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.stored_data
 def test_a_hole_is_discarded_only_in_unsynced_data(sources: Path, tmp_path: Path) -> None:
     """The holes are in the middle of entry 5 and of entry 3."""
     torn, damaged = tmp_path / "torn", tmp_path / "damaged"
@@ -69,8 +71,9 @@ directory.close()
 """
 
 
+@only_last
 @pytest.mark.parametrize("end", ["stop", "kill"])
-def test_a_release_opens_a_log_with_padding(sources: Path, tmp_path: Path, end: str) -> None:
+def test_the_last_release_opens_a_log_with_padding(sources: Path, tmp_path: Path, end: str) -> None:
     path = tmp_path / "data"
     subprocess.run([sys.executable, "-c", PADDING_WRITER, path, NODE_ID, end], check=True)
     log = newest_log(path)

@@ -1,4 +1,4 @@
-"""``recover`` with two survivors, on the data of the last release or of this version."""
+"""``recover`` with two survivors, on the data of a release or of this version."""
 
 import shlex
 
