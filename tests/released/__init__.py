@@ -9,11 +9,12 @@ They run each release itself, from its commit, next to the current code, and che
   against a current cluster. ``test_history.py`` does the same for history, transactions, watches,
   users and the etcd API.
 - **Rolling upgrades** are from the last release only. ``test_upgrade.py`` upgrades and downgrades a
-  cluster under load. Cases that mix this version with an earlier release are no promise: they cover
-  old data, or code for that release which still exists.
-- **Data** that any release has stored opens whole in every later one. ``test_data.py`` and
-  ``test_archive.py`` open directories, backups and archives. In ``test_newer_data.py``, a release
-  rejects data of a newer protocol and leaves it intact.
+  cluster under load, and ``test_hosts.py`` runs the subcommands of both versions side by side. In
+  ``test_too_old.py``, a node that is upgraded within an older cluster refuses to serve.
+- **Data** that any release has stored opens whole in every later one: the release writes, all nodes
+  stop, and this version reads. ``test_data.py``, ``test_full_stop.py`` and ``test_archive.py`` open
+  directories, backups and archives. In ``test_newer_data.py``, a release rejects data of a newer
+  protocol and leaves it intact.
 
 Maintenance:
 
@@ -22,6 +23,7 @@ Maintenance:
   user's step into the release notes. If a test of data fails, always fix the product.
 - After each release, add its version and commit to ``versions.py``, and empty the lists of
   ``corrections.py``. ``conftest.py`` explains which releases CI runs.
+- If a release stores a new kind of data, add a sample of it to ``features.py``.
 - ``contents.py`` runs with the packages of every version, and ``interface.py`` and ``program.py``
   with those of the last release too. When an internal name changes, make them accept both names.
 

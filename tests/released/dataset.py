@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from base64 import b64decode
 from contextlib import closing, contextmanager
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote_from_bytes
 
@@ -79,9 +80,16 @@ class Sample(NamedTuple):
 
     def check(self, node: NodeProcess) -> None:
         """Check that a node of this version has the same data, and can use it. This changes it."""
-        assert read_dataset(node, self.retries) == self.dataset
+        found = read_dataset(node, self.retries)
+        for name, new, old in zip(Dataset._fields, found, self.dataset, strict=True):
+            assert new == old, f"{name}: {_first_difference(old, new)}"
         for check in self.checks:
             check(site_of(node))
+
+
+def _first_difference(old: Any, new: Any) -> str:
+    pairs = zip_longest(old, new) if isinstance(old, list) else [(old, new)]
+    return next(f"{a!r:.500} became {b!r:.500}" for a, b in pairs if a != b)
 
 
 @contextmanager

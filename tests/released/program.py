@@ -22,6 +22,7 @@ from anchor.client import (
     ClientError,
     CommitUnknown,
     Entry,
+    Key,
     KeyPage,
     ListedKey,
     NoLeader,
@@ -89,8 +90,6 @@ def use_keys(client: RecordingClient) -> None:
 
 def use_history(client: RecordingClient, endpoint: str) -> None:
     """Use TTLs, past revisions, transactions and watches."""
-    from anchor.client import Key  # noqa: PLC0415 - the oldest release does not have it
-
     first = client.put("h/a", "1", ttl=3600)
     revision = client.entry("h/a").mod_revision
     client.put_if("h/a", "2", first, ttl=3600)

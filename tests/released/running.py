@@ -15,15 +15,15 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.cluster import forking
 from tests.cluster.harness.secure import make_secure
 from tests.cluster.processes import Cluster, NodeProcess, bootstrap_single_node, command
-from tests.released.versions import RELEASED, ROOT, NoHistoryError, Released, sources_of
+from tests.released.versions import LAST, RELEASED, ROOT, NoHistoryError, Released, sources_of
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 
 only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
 """Marks a test of something that only the oldest release lacks."""
 
-only_last = pytest.mark.parametrize("released", RELEASED[-1:], ids=str)
-"""Marks a comparison of programs, which must keep working only from the last release."""
+only_last = pytest.mark.parametrize("released", [LAST], ids=str)
+"""Marks a test of programs or mixed clusters, which must work only with the last release."""
 
 
 def require_sources(released: Released) -> Path:

@@ -42,7 +42,7 @@ def test_ci_runs_the_oldest_and_the_newest_two_and_the_extended_tier_the_rest(in
     extended = collect("extended")
     for test, releases in (
         ("test_a_directory_of_released_backups_is_restored", RELEASED),
-        ("test_doctor_knows_every_flag_that_a_release_lacks", SINCE_PROTOCOL_5),
+        ("test_large_values_of_both_formats_survive_backups_and_recovery", SINCE_PROTOCOL_5),
     ):
         assert in_ci[test] == [releases[0], *releases[-2:]]
         assert extended[test] == [*releases[1:-2]]
@@ -54,6 +54,8 @@ def test_ci_compares_programs_with_the_last_release(in_ci):
         "test_responses_match_the_release",
         "test_routes_and_subcommands_respond_as_released",
         "test_etcd_requests_get_the_released_responses",
+        "test_rolling_upgrade_and_downgrade_under_load",
+        "test_a_schedule_that_both_versions_share_runs_no_time_twice",
     ):
         assert in_ci[test] == [RELEASED[-1]]
 

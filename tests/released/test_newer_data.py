@@ -8,7 +8,7 @@ import pytest
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.released.running import run_snapshot, run_subcommand, single_node, start
-from tests.released.versions import RELEASED, Released
+from tests.released.versions import OLDER_PROTOCOLS, Released
 
 
 def files_of(directory: Path) -> dict[Path, bytes]:
@@ -18,9 +18,7 @@ def files_of(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in paths if path.is_file()}
 
 
-@pytest.mark.parametrize(
-    "released", [each for each in RELEASED if each.protocol < NEWEST_PROTOCOL], ids=str
-)
+@pytest.mark.parametrize("released", OLDER_PROTOCOLS, ids=str)
 def test_a_release_refuses_an_upgraded_directory_and_its_backup(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:

@@ -1,4 +1,4 @@
-"""The users of a restored archive that the last release or this version has written."""
+"""The users of a restored archive that a release or this version has written."""
 
 import json
 from contextlib import closing, contextmanager

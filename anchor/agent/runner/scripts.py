@@ -20,7 +20,7 @@ way in which a shell waits matter. Reading it needs ptrace access (proc_pid_sysc
 that, the shell counts as still waiting, because its server might otherwise get no SIGTERM at all.
 
 These rules are guesses, and each new one has harmed an ordinary script. Do not add another.
-``tests/released/test_exec_setups.py`` lists the outcome for each kind of script.
+``tests/agent/runner/test_start_scripts.py`` lists the outcome for each kind of script.
 """
 
 from __future__ import annotations

@@ -1,16 +1,11 @@
-"""Paths between members that worked with 0.8.0 and broke with 0.9.0 work with later versions."""
+"""Members keep working over unusual paths: a wrong advertised address, or a proxy."""
 
 import json
 from contextlib import contextmanager
 
 from tests.cluster.harness.relay import Relay
 from tests.cluster.processes import Cluster
-from tests.released.running import require_sources, restart
-from tests.released.versions import RELEASED, VERSION_0_8, VERSION_0_9
 from tests.support.waiting import eventually
-
-WORKING = [each for each in RELEASED[RELEASED.index(VERSION_0_8) :] if each != VERSION_0_9][-1]
-"""The last release with which these setups work."""
 
 
 @contextmanager
@@ -26,12 +21,6 @@ def joined_cluster(cluster, advertised):
             node.start()
         cluster.wait_until_healthy()
         yield cluster
-
-
-def upgrade(cluster, nodes):
-    for node in nodes:
-        restart(node, None)
-        cluster.wait_until_healthy()
 
 
 def lead_with_first(cluster):
@@ -55,21 +44,16 @@ def check_followers(cluster):
 
 
 def test_the_first_node_advertises_an_ip_address_that_its_peers_cannot_reach(tmp_path):
-    cluster = Cluster(tmp_path, 3, sources=require_sources(WORKING))
+    cluster = Cluster(tmp_path, 3)
     with joined_cluster(cluster, f"127.0.0.2:{cluster.nodes[0].port}"):
-        lead_with_first(cluster)
-        check_followers(cluster)
-        upgrade(cluster, reversed(cluster.nodes))
         lead_with_first(cluster)
         check_followers(cluster)
 
 
 def test_a_proxy_closes_idle_connections_to_the_leader(tmp_path):
-    cluster = Cluster(tmp_path, 3, sources=require_sources(WORKING))
+    cluster = Cluster(tmp_path, 3)
     with Relay(cluster.nodes[0].port) as proxy, joined_cluster(cluster, proxy.endpoint):
         proxy.idle_ms = 3000  # Only the connections for pings stay open.
-        check_idle_streams(cluster, proxy)
-        upgrade(cluster, cluster.nodes[1:])
         check_idle_streams(cluster, proxy)
 
 

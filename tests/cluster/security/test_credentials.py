@@ -4,11 +4,11 @@ import json
 
 import pytest
 
+from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.conventions.text import ENCRYPTED_PREFIX
 from tests.cluster.harness.secure import new_token
 from tests.etcd.logins import Client, enable_auth
 from tests.released.running import run_subcommand, single_node
-from tests.released.versions import RELEASED, VERSION_0_8
 from tests.security.pki import create_pki
 
 WRITES = (
@@ -24,11 +24,10 @@ def token_for(node, name, **grants):
     return json.loads(body)["token"]
 
 
-@pytest.mark.parametrize("released", [VERSION_0_8], ids=str)
 @pytest.mark.parametrize("has_tls", [True, False])  # Without TLS, `put` takes the fast path.
-def test_a_user_who_may_only_write_causes_no_denial(tmp_path, monkeypatch, sources, has_tls):
+def test_a_user_who_may_only_write_causes_no_denial(tmp_path, monkeypatch, has_tls):
     pki = create_pki(tmp_path / "secure", "node1") if has_tls else None
-    with single_node(tmp_path / "data", None, RELEASED[-1].protocol, pki) as node:
+    with single_node(tmp_path / "data", None, NEWEST_PROTOCOL, pki) as node:
         if not has_tls:
             with Client(f"{node.host}:{node.http_port}") as root:
                 enable_auth(root)
@@ -38,10 +37,9 @@ def test_a_user_who_may_only_write_causes_no_denial(tmp_path, monkeypatch, sourc
         if has_tls:
             monkeypatch.setenv("ANCHOR_CA", str(pki / "ca.crt"))
         monkeypatch.setenv("ANCHOR_TOKEN", token_for(node, "writer", write=inbox, state=True))
-        for version in (sources, None):
-            for words, content in WRITES:
-                done = run_subcommand(version, *words, stdin=content)
-                assert done.returncode == 0, done.stderr
+        for words, content in WRITES:
+            done = run_subcommand(None, *words, stdin=content)
+            assert done.returncode == 0, done.stderr
         assert b"anchor_http_refusals_total{" not in node.request("GET", "/metrics")[2]
 
         assert node.request("PUT", "/kv/inbox/a", ENCRYPTED_PREFIX + b"Cg==")[0] == 200
@@ -52,7 +50,7 @@ def test_a_user_who_may_only_write_causes_no_denial(tmp_path, monkeypatch, sourc
 def test_a_subcommand_reports_why_a_certificate_is_rejected(tmp_path):
     pki = create_pki(tmp_path / "secure", "node1")
     assert run_subcommand(None, "secure", "add", pki, "--user=ann").returncode == 0
-    with single_node(tmp_path / "data", None, RELEASED[-1].protocol, pki) as node:
+    with single_node(tmp_path / "data", None, NEWEST_PROTOCOL, pki) as node:
         flags = [f"--endpoints={node.url}", f"--ca={pki}/ca.crt"]
         files = [f"--cert={pki}/user-ann/client.crt", f"--key={pki}/user-ann/client.key"]
         assert b"--token-file" in run_subcommand(None, "get", "k", *flags).stderr

@@ -21,8 +21,6 @@ from tests.agent.delivery.fleets import DRAINING, Fleet
 from tests.cli.processes import environment
 from tests.cluster import forking
 from tests.cluster.processes import command, running_cluster
-from tests.released.running import require_sources
-from tests.released.versions import VERSION_0_8, VERSION_0_9, VERSION_0_10, Released
 from tests.support.programs import debian
 from tests.support.waiting import eventually
 
@@ -68,7 +66,6 @@ class Story(NamedTuple):
 
     name: str
     outcome: str
-    release: Released | None  # one that has the same outcome
     shell: str
     script: str
     is_shutdown: bool = False  # ``exec`` gets SIGTERM, instead of a changed key
@@ -92,73 +89,73 @@ def inner(shell, script):
 
 STORIES = [
     # Without a trap for SIGTERM
-    Story("exec", DRAINED, VERSION_0_9, "sh", 'exec "$@"'),
-    Story("exec, shutdown", DRAINED, VERSION_0_9, "sh", 'exec "$@"', is_shutdown=True),
-    Story("no trap", WORKER_CUT, VERSION_0_8, "sh", '"$@"; exit'),
-    Story("no trap, shutdown", WORKER_CUT, VERSION_0_9, "sh", '"$@"; exit', is_shutdown=True),
-    Story("exit trap", WORKER_CUT, VERSION_0_8, "bash", """trap 'rm -f app.pid' EXIT; "$@" """),
-    Story("exit trap stops a sidecar", WORKER_CUT, VERSION_0_10, "bash",
+    Story("exec", DRAINED, "sh", 'exec "$@"'),
+    Story("exec, shutdown", DRAINED, "sh", 'exec "$@"', is_shutdown=True),
+    Story("no trap", WORKER_CUT, "sh", '"$@"; exit'),
+    Story("no trap, shutdown", WORKER_CUT, "sh", '"$@"; exit', is_shutdown=True),
+    Story("exit trap", WORKER_CUT, "bash", """trap 'rm -f app.pid' EXIT; "$@" """),
+    Story("exit trap stops a sidecar", WORKER_CUT, "bash",
           """sleep 600 & trap 'kill $!; wait' EXIT; "$@" """),
-    Story("slow exit trap", WORKER_CUT, VERSION_0_9, "bash", """trap 'sleep 2' EXIT; "$@" """),
+    Story("slow exit trap", WORKER_CUT, "bash", """trap 'sleep 2' EXIT; "$@" """),
 
     # A trap that only cleans up
-    Story("cleanup", DRAINED, VERSION_0_10, "bash", f'{CLEANUP} "$@"'),
-    Story("cleanup in sh", DRAINED, VERSION_0_10, "sh", f'{CLEANUP} "$@"'),
-    Story("cleanup and sidecar", DRAINED, VERSION_0_10, "bash", f'{CLEANUP} sleep 600 & "$@"'),
-    Story("cleanup and piped sidecar", DRAINED, VERSION_0_10, "bash",
+    Story("cleanup", DRAINED, "bash", f'{CLEANUP} "$@"'),
+    Story("cleanup in sh", DRAINED, "sh", f'{CLEANUP} "$@"'),
+    Story("cleanup and sidecar", DRAINED, "bash", f'{CLEANUP} sleep 600 & "$@"'),
+    Story("cleanup and piped sidecar", DRAINED, "bash",
           f'{CLEANUP} sleep 600 | cat & "$@"'),
-    Story("cleanup and input", DRAINED, VERSION_0_10, "bash", f'{CLEANUP} echo | "$@"'),
-    Story("cleanup and log", DRAINED, VERSION_0_10, "sh", f'{CLEANUP} "$@" | cat'),
-    Story("cleanup, nested", DRAINED, VERSION_0_10, "bash",
+    Story("cleanup and input", DRAINED, "bash", f'{CLEANUP} echo | "$@"'),
+    Story("cleanup and log", DRAINED, "sh", f'{CLEANUP} "$@" | cat'),
+    Story("cleanup, nested", DRAINED, "bash",
           CLEANUP + inner("sh", f'{CLEANUP} "$@"')),
-    Story("cleanup and wait", WORKER_CUT, VERSION_0_8, "bash", f'{CLEANUP} "$@" & wait'),
-    Story("cleanup, server of another user", DRAINED, VERSION_0_10, "bash",
+    Story("cleanup and wait", WORKER_CUT, "bash", f'{CLEANUP} "$@" & wait'),
+    Story("cleanup, server of another user", DRAINED, "bash",
           f'{CLEANUP} {AS_OTHER} "$@"', lacks_ptrace=True),
-    Story("cleanup, script of another user", DRAINED, VERSION_0_10, "sh",
+    Story("cleanup, script of another user", DRAINED, "sh",
           f"exec {AS_OTHER} " + inner("sh", f'{CLEANUP} "$@"'), lacks_ptrace=True),
-    Story("SIGTERM ignored", DRAINED, VERSION_0_10, "sh", """trap '' TERM; "$@" """),
+    Story("SIGTERM ignored", DRAINED, "sh", """trap '' TERM; "$@" """),
 
     # A trap that stops the server
-    Story("forward", DRAINED, VERSION_0_9, "bash", f"{FORWARD} {BACKGROUND}"),
-    Story("forward in sh", DRAINED, VERSION_0_9, "sh", f"{FORWARD} {BACKGROUND}"),
-    Story("forward, shutdown", DRAINED, VERSION_0_9, "sh", f"{FORWARD} {BACKGROUND}",
+    Story("forward", DRAINED, "bash", f"{FORWARD} {BACKGROUND}"),
+    Story("forward in sh", DRAINED, "sh", f"{FORWARD} {BACKGROUND}"),
+    Story("forward, shutdown", DRAINED, "sh", f"{FORWARD} {BACKGROUND}",
           is_shutdown=True),
-    Story("forward and log", DRAINED, VERSION_0_9, "bash",
+    Story("forward and log", DRAINED, "bash",
           f"exec > >(cat); {FORWARD} {BACKGROUND}"),
-    Story("forward with input", DRAINED, VERSION_0_9, "bash", f"{FORWARD} {WITH_INPUT}"),
-    Story("forward with job control", DRAINED, VERSION_0_9, "bash",
+    Story("forward with input", DRAINED, "bash", f"{FORWARD} {WITH_INPUT}"),
+    Story("forward with job control", DRAINED, "bash",
           f"set -m; {FORWARD} {BACKGROUND}"),
-    Story("forward to a pipeline", DRAINED, VERSION_0_9, "bash", f"{FORWARD} {PIPELINE}"),
-    Story("forward after a sleep", DRAINED, VERSION_0_10, "sh",
+    Story("forward to a pipeline", DRAINED, "bash", f"{FORWARD} {PIPELINE}"),
+    Story("forward after a sleep", DRAINED, "sh",
           f'{FORWARD} "$@" & server=$!; sleep 600'),
-    Story("forward later", DRAINED, VERSION_0_9, "bash", f"{FORWARD_LATER} {BACKGROUND}"),
-    Story("forward later to a pipeline", DRAINED, VERSION_0_9, "bash",
+    Story("forward later", DRAINED, "bash", f"{FORWARD_LATER} {BACKGROUND}"),
+    Story("forward later to a pipeline", DRAINED, "bash",
           f"{FORWARD_LATER} {PIPELINE}"),
-    Story("forward later with input", DRAINED, VERSION_0_9, "sh",
+    Story("forward later with input", DRAINED, "sh",
           f'exec 3<&0; {FORWARD_LATER} "$@" <&3 & server=$!; wait'),
-    Story("forward later to another user", DRAINED, VERSION_0_9, "sh",
+    Story("forward later to another user", DRAINED, "sh",
           f"{FORWARD_LATER} {AS_OTHER} {BACKGROUND}", lacks_ptrace=True),
-    Story("forward by a file", DRAINED, VERSION_0_9, "bash",
+    Story("forward by a file", DRAINED, "bash",
           "trap 'kill $(cat app.pid); wait' TERM; "
           """{ "$@" & echo $! > app.pid; wait; } | cat & wait"""),
-    Story("forward SIGQUIT with input, script of another user", DRAINED, VERSION_0_10, "sh",
+    Story("forward SIGQUIT with input, script of another user", DRAINED, "sh",
           f"exec {AS_OTHER} " + inner("bash", f"trap 'kill -QUIT $!; wait' TERM; {WITH_INPUT}"),
           lacks_ptrace=True),
-    Story("loop of background jobs", JOB_DONE, VERSION_0_9, "sh",
+    Story("loop of background jobs", JOB_DONE, "sh",
           """rm -f stop; trap 'touch stop; wait' TERM; until [ -e stop ]; do "$@" & wait; done"""),
 
     # Known limits
-    Story("loop of jobs", JOB_CUT, VERSION_0_10, "bash",
+    Story("loop of jobs", JOB_CUT, "bash",
           """trap 'stop=1' TERM; while [ -z "$stop" ]; do "$@"; done"""),
-    Story("cleanup, shutdown", KILLED, VERSION_0_10, "bash", f'{CLEANUP} "$@"', is_shutdown=True),
-    Story("cleanup and null input", KILLED, VERSION_0_10, "bash", f'{CLEANUP} "$@" < /dev/null'),
-    Story("trap waits without forwarding", KILLED, VERSION_0_10, "bash",
+    Story("cleanup, shutdown", KILLED, "bash", f'{CLEANUP} "$@"', is_shutdown=True),
+    Story("cleanup and null input", KILLED, "bash", f'{CLEANUP} "$@" < /dev/null'),
+    Story("trap waits without forwarding", KILLED, "bash",
           f"trap wait TERM; {BACKGROUND}"),
-    Story("trap waits for a pipeline without forwarding", KILLED, None, "bash",
+    Story("trap waits for a pipeline without forwarding", KILLED, "bash",
           f"trap wait TERM; {PIPELINE}"),
-    Story("forward to a pipeline after a sleep", ABORTED, VERSION_0_10, "bash",
+    Story("forward to a pipeline after a sleep", ABORTED, "bash",
           f'{FORWARD} "$@" | cat & server=$(jobs -p); sleep 600'),
-    Story("forward later with input, script of another user", ABORTED, VERSION_0_10, "sh",
+    Story("forward later with input, script of another user", ABORTED, "sh",
           f"exec {AS_OTHER} " + inner("bash", f"{FORWARD_LATER} {WITH_INPUT}"), lacks_ptrace=True),
 ]  # fmt: skip
 
@@ -178,7 +175,7 @@ def fleet(cluster, tmp_path):
 class Host:
     """An ``exec --restart`` that runs the script of a story."""
 
-    def __init__(self, fleet, story, sources, shell):
+    def __init__(self, fleet, story, shell):
         directory = fleet.directory / story.name
         directory.mkdir()
         self.story, self._output = story, directory / "output"
@@ -188,7 +185,7 @@ class Host:
         drain_seconds = "15" if story.outcome == ABORTED else "1.2"
         program = JOB if story.outcome in {JOB_DONE, JOB_CUT} else SERVER
         words = [
-            *(WITHOUT_PTRACE if story.lacks_ptrace else ()), *command(sources), "exec",
+            *(WITHOUT_PTRACE if story.lacks_ptrace else ()), *command(), "exec",
             fleet.prefix, "--restart", f"--grace={grace}", f"--endpoints={fleet.endpoints[0]}",
             "--", shell, "-c", f"cd {shlex.quote(str(directory))}; {story.script}", shell,
             sys.executable, "-ISc", program, drain_seconds,
@@ -198,7 +195,7 @@ class Host:
             self._output.open("ab") as output,
         ):
             self.process = forking.Popen(
-                words, cwd=sources, env=environment(), stdin=null, stdout=output, stderr=output
+                words, env=environment(), stdin=null, stdout=output, stderr=output
             )
 
     def await_start(self, value):
@@ -219,12 +216,12 @@ class Host:
         return ", ".join([*events, KILLED] if "sent SIGKILL" in output else events)
 
 
-def outcomes_of(fleet, stories, sources=None, shell=None):
+def outcomes_of(fleet, stories, shell):
     """Run the stories side by side, because they spend nearly all their time waiting."""
     with contextlib.ExitStack() as stack:
         hosts = []
         for story in stories:
-            hosts.append(host := Host(fleet, story, sources, shell or story.shell))
+            hosts.append(host := Host(fleet, story, shell or story.shell))
             stack.callback(host.process.wait)
             stack.callback(host.process.kill)
             host.await_start("one")
@@ -237,19 +234,9 @@ def outcomes_of(fleet, stories, sources=None, shell=None):
         return outcomes | {host.story.name: host.await_outcome() for host in hosts}
 
 
-@pytest.mark.parametrize(
-    ("version", "has_busybox"),
-    [
-        pytest.param(None, False, id="this version"),
-        pytest.param(None, True, id="BusyBox", marks=pytest.mark.extended),
-        *(
-            pytest.param(each, False, id=str(each), marks=pytest.mark.extended)
-            for each in (VERSION_0_8, VERSION_0_9, VERSION_0_10)
-        ),
-    ],
-)
-def test_each_start_script_has_its_known_outcome(fleet, version, has_busybox):
-    stories = [each for each in STORIES if version in {None, each.release}]
+@pytest.mark.parametrize("has_busybox", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_each_start_script_has_its_known_outcome(fleet, has_busybox):
+    stories = STORIES
     if os.geteuid() != 0:
         stories = [each for each in stories if not each.lacks_ptrace]
     shell = None
@@ -257,7 +244,7 @@ def test_each_start_script_has_its_known_outcome(fleet, version, has_busybox):
         stories = [each for each in stories if each.shell == "sh"]
         shell = fleet.directory / "sh"
         shell.symlink_to(debian.require_packages("bookworm", "busybox-static") / "bin/busybox")
-    outcomes = outcomes_of(fleet, stories, version and require_sources(version), shell)
+    outcomes = outcomes_of(fleet, stories, shell)
     changed = [
         f"{each.name}: {each.outcome} -> {outcomes[each.name]}"
         for each in stories
@@ -266,13 +253,9 @@ def test_each_start_script_has_its_known_outcome(fleet, version, has_busybox):
     assert not changed, "\n".join(changed)
 
 
-@pytest.mark.parametrize(
-    "version", [None, pytest.param(VERSION_0_8, marks=pytest.mark.extended)], ids=str
-)
-def test_a_kill_while_the_server_drains_does_not_pause_the_rollout(fleet, version):
-    sources = version and require_sources(version)
+def test_a_kill_while_the_server_drains_does_not_pause_the_rollout(fleet):
     options = "--min-uptime=200ms", "--grace=10m"
-    fleet.start("first", options=options, server=DRAINING, sources=sources)
+    fleet.start("first", options=options, server=DRAINING)
     fleet.expect("current")
     fleet.put("two")
     assert fleet.wait() == 0
