@@ -215,17 +215,20 @@ def read_dataset(node: NodeProcess, retries: list[Write]) -> Dataset:
     with closing(_Connection(node)) as connection:
         listed = list(_list_keys(connection))
         return Dataset(
-            [_without_revisions(entry) for entry in listed],
-            [_without_revisions(_read(connection, entry)) for entry in listed],
+            [_comparable(entry) for entry in listed],
+            [_comparable(_read(connection, entry)) for entry in listed],
             _request(connection, "GET", "/kv", STALE | {"Accept": "application/x-ndjson"}),
             [_retry(connection, write) for write in retries],
             (node.status() or {})["sessions"],
         )
 
 
-def _without_revisions(entry: Mapping[str, Any]) -> dict[str, Any]:
-    """Drop the revision fields, which the oldest release does not return."""
-    return {name: value for name, value in entry.items() if not name.endswith("_revision")}
+def _comparable(entry: Mapping[str, Any]) -> dict[str, Any]:
+    """Drop the revision fields, which the oldest release lacks, and a lease's remaining time."""
+    fields = {name: value for name, value in entry.items() if not name.endswith("_revision")}
+    if "ends" in fields:
+        fields["ends"] = {**fields["ends"], "seconds_left": None}
+    return fields
 
 
 def _list_keys(node: _Connection) -> Iterator[dict[str, Any]]:
