@@ -78,13 +78,13 @@ class Sample(NamedTuple):
     dataset: Dataset
     checks: list[Check]
 
-    def check(self, node: NodeProcess) -> None:
+    def check(self, node: NodeProcess, *, has_history: bool = True) -> None:
         """Check that a node of this version has the same data, and can use it. This changes it."""
         found = read_dataset(node, self.retries)
         for name, new, old in zip(Dataset._fields, found, self.dataset, strict=True):
             assert new == old, f"{name}: {_first_difference(old, new)}"
         for check in self.checks:
-            check(site_of(node))
+            check(site_of(node)._replace(has_history=has_history))
 
 
 def _first_difference(old: Any, new: Any) -> str:

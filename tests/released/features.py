@@ -33,6 +33,7 @@ class Site(NamedTuple):
 
     node: NodeProcess
     certificates: Path
+    has_history: bool = True  # A backup has none.
 
     def call(self, method: str, path: str, **content: object) -> Any:
         """Send a JSON request that must succeed, and return the response, unless it deletes."""
@@ -212,7 +213,7 @@ def _store_rollout(site: Site) -> Check:
             site.run("rollout", "rollouts/app", "--wait=50s", code=1)
             site.put("app/v", b"repaired")
             site.run("rollout", "rollouts/app", "--wait=50s")
-        assert log.read_text().split() == ["good", "repaired"]
+        assert log.read_text().split() == (["good"] if site.has_history else []) + ["repaired"]
 
     return check
 

@@ -67,7 +67,7 @@ def check_backup(backup: Path, sources: Path, sample: Sample) -> None:
     try:
         eventually("it leads", lambda: (node.status() or {}).get("role") == "leader")
         await_newest_protocol(node)
-        sample._replace(dataset=after_restore(sample.dataset)).check(node)
+        sample._replace(dataset=after_restore(sample.dataset)).check(node, has_history=False)
     finally:
         node.kill()
 
