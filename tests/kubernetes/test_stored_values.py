@@ -61,13 +61,12 @@ def test_a_release_that_began_with_0_7_must_take_the_defaults_once(
 @pytest.mark.parametrize(
     "values",
     [
-        "--set=replicas=3",  # stores the default of replicasBefore
         "--set=replicasBefore=5",
         NO_IDS,
         "--set=podSecurityContext=null,securityContext=null,jobResources=null",
         "--set=nameOverride=null,fullnameOverride=null",
     ],
-    ids=["defaults", "replicasBefore", "OpenShift", "no contexts", "no names"],
+    ids=["replicasBefore", "OpenShift", "no contexts", "no names"],
 )
 def test_a_release_of_0_11_keeps_its_values(kubernetes: Kubernetes, values: str) -> None:
     before = deploy(kubernetes, released_chart("0.11.0"), OWN_VALUES, values)

@@ -7,14 +7,16 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.harness.network import Network
 from tests.packaging.built_file import ROOT
+from tests.released.versions import RELEASED, sources_of
 from tests.support.ports import free_ports
 from tests.support.programs.debian import require_packages
 
@@ -29,9 +31,12 @@ shift
 exec sh -c "$*"
 """,
     "sudo": 'exec "$@"\n',
-    "restart": """\
+    "stop": """\
 [ ! -e node ] || kill "$(cat node)" 2>/dev/null
 while [ -e "/proc/$(cat node 2>/dev/null)/exe" ]; do sleep 0.1; done
+""",
+    "restart": """\
+stop
 setsid ./anchor.pyz --host "${PWD##*/}" $FLAGS --id "node${PWD##*.}" --dir data >>log 2>&1 &
 echo $! >node
 """,
@@ -44,6 +49,14 @@ case $* in
 --host*) echo "no such disk"; exit 1;;
 esac
 exec {pyz} "$@"
+"""
+
+RELEASE = """\
+#!{python}
+import sys
+sys.path.insert(0, "{sources}")
+from anchor.__main__ import main
+sys.exit(main())
 """
 
 
@@ -67,7 +80,15 @@ class Hosts:
             "PROGRAM": "./anchor.pyz",
             "RESTART": "restart",
         }
-        self.endpoints = ",".join(f"{address}:{http_port}" for address in addresses)
+        self.endpoints = ",".join(map(self.endpoint_of, addresses))
+
+    def endpoint_of(self, address: str) -> str:
+        """Return the client endpoint of a host's node."""
+        return self.environment["AT"].replace("HOST", address)
+
+    def wait_until_ready(self) -> None:
+        """Wait until all nodes are ready."""
+        self.run(self.pyz, "ready", "--wait=60", "--endpoints", self.endpoints)
 
     def run(self, *command: str | Path, code: int = 0) -> str:
         """Run a command that must exit with ``code``, and return its output."""
@@ -93,17 +114,35 @@ class Hosts:
         return found[1]
 
 
-@pytest.fixture
-def hosts(tmp_path: Path, pyz: Path) -> Iterator[Hosts]:
-    """Three hosts that run the version to be upgraded."""
+@contextmanager
+def running_hosts(tmp_path: Path, pyz: Path, installed: Path) -> Iterator[Hosts]:
+    """Start three hosts with the file ``installed``."""
     with Network() as network, ExitStack() as cleanup:
         cluster = Hosts(tmp_path, [network.address(number) for number in (1, 2, 3)], pyz)
         for address in cluster.addresses:
             (tmp_path / address).mkdir()
-            shutil.copy(pyz, tmp_path / address / "anchor.pyz")
+            shutil.copy(installed, tmp_path / address / "anchor.pyz")
             cluster.run("ssh", address, "restart")
             cleanup.callback(cluster.run, "ssh", address, "kill $(cat node)")
-        cluster.run(pyz, "ready", "--wait=60", "--endpoints", cluster.endpoints)
+        cluster.wait_until_ready()
+        yield cluster
+
+
+@pytest.fixture
+def hosts(tmp_path: Path, pyz: Path) -> Iterator[Hosts]:
+    """Three hosts that run this version."""
+    with running_hosts(tmp_path, pyz, pyz) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def old_hosts(tmp_path: Path, pyz: Path) -> Iterator[Hosts]:
+    """Three hosts that run 0.4.0, whose protocol is too old for a rolling upgrade."""
+    (commit,) = (each.commit for each in RELEASED if each.version == "0.4.0")
+    old = tmp_path / "old.pyz"
+    old.write_text(RELEASE.format(python=sys.executable, sources=sources_of(commit)))
+    old.chmod(0o755)
+    with running_hosts(tmp_path, pyz, old) as cluster:
         yield cluster
 
 
@@ -124,7 +163,7 @@ def test_rolling_upgrade_and_rollback(hosts: Hosts, tmp_path: Path) -> None:
     (rollback,) = re.findall(r"^  (ssh .*)$", output, re.MULTILINE)
     assert f"ssh {first} sudo journalctl" in output
     hosts.run(*shlex.split(rollback))
-    hosts.run(hosts.pyz, "ready", "--wait=60", "--endpoints", hosts.endpoints)
+    hosts.wait_until_ready()
 
     del hosts.environment["READY_TIMEOUT"]
     output = hosts.upgrade(hosts.pyz)
@@ -132,6 +171,35 @@ def test_rolling_upgrade_and_rollback(hosts: Hosts, tmp_path: Path) -> None:
     assert "Warning" not in output  # although the program is the ssh user's anchor.pyz
     for address in hosts.addresses:
         assert (tmp_path / address / "anchor.pyz").read_bytes() == hosts.pyz.read_bytes()
+
+
+@pytest.mark.long
+def test_the_upgrade_of_a_cluster_that_is_too_old_stops_at_the_first_host(old_hosts: Hosts) -> None:
+    """That host can return to its release, and a full stop then upgrades the cluster."""
+    hosts, old = old_hosts, old_hosts.directory / "old.pyz"
+    hosts.run(old, "put", "before", "kept", "--endpoints", hosts.endpoints)
+    hosts.environment["READY_TIMEOUT"] = "20s"
+    output = hosts.upgrade(hosts.pyz, code=1)
+    (first,) = re.findall(r"^Upgrading (\S+)$", output, re.MULTILINE)
+    assert f"{first} did not become ready" in output
+    assert "release by release or with a full stop" in output
+
+    hosts.run(old, "put", "during", "kept", "--endpoints", hosts.endpoint_of(hosts.leader()))
+    (rollback,) = re.findall(r"^  (ssh .*)$", output, re.MULTILINE)
+    hosts.run(*shlex.split(rollback))
+    hosts.wait_until_ready()
+    assert (hosts.directory / first / "anchor.pyz").read_bytes() == old.read_bytes()
+    hosts.run(old, "put", "after", "kept", "--endpoints", hosts.endpoint_of(first))
+
+    for address in hosts.addresses:
+        hosts.run("ssh", address, "stop")
+    for address in hosts.addresses:
+        shutil.copy(hosts.pyz, hosts.directory / address / "anchor.pyz")
+        hosts.run("ssh", address, "restart")
+    hosts.wait_until_ready()
+    for key in ("before", "during", "after"):
+        value = hosts.run(hosts.pyz, "get", key, "--endpoints", hosts.endpoint_of(first))
+        assert value.strip() == "kept"
 
 
 def test_nothing_is_changed_if_a_host_is_not_ready(tmp_path: Path, pyz: Path) -> None:
