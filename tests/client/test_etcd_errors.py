@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from http.client import HTTPMessage
+from unittest.mock import Mock
 
 import pytest
 from falcon.testing import TestClient
@@ -19,6 +20,7 @@ from anchor.etcd.error_mapping import (
     to_etcd_error,
 )
 from anchor.etcd.errors import Code, EtcdError
+from anchor.node.membership.protocol_version import below_base_message
 from anchor.replica import errors
 from tests.api.stores import running_store
 from tests.api.users import as_plain_node
@@ -79,6 +81,12 @@ def test_the_code_decides_for_any_other_message(render, code):
 @pytest.mark.parametrize("effect", [Effect.PARTIAL, Effect.APPLIED])
 def test_a_failure_after_the_write_says_what_was_applied(render, effect):
     assert error_of(render(error_after_write(effect))).effect is effect
+
+
+@pytest.mark.parametrize("detail", [(), (below_base_message(Mock(protocol_version=6)),)])
+def test_a_write_that_awaits_an_upgrade_had_no_effect(render, detail):
+    error = error_of(render(to_etcd_error(errors.UpgradeInProgress(*detail))))
+    assert (error.code, error.effect) == ("upgrade_in_progress", Effect.NONE)
 
 
 def test_a_bug_in_the_node_leaves_the_write_in_doubt(render):

@@ -34,7 +34,7 @@ _BY_GRPC_CODE = {
     16: ("unauthenticated", Effect.NONE),
 }
 
-_BY_MESSAGE = {
+_BY_START_OF_MESSAGE = {
     "user name is empty": ("unauthenticated", Effect.NONE),
     "too many requests": ("overloaded", Effect.NONE),
     "no leader": ("no_leader", Effect.NONE),
@@ -42,6 +42,7 @@ _BY_MESSAGE = {
     "there is no connection available": ("overloaded", Effect.NONE),  # a stalled member
     "this member cannot apply committed entries": ("overloaded", Effect.NONE),
     "a member runs a version without this feature": ("upgrade_in_progress", Effect.NONE),
+    "the cluster uses protocol": ("upgrade_in_progress", Effect.NONE),
     "unhealthy cluster": ("unavailable", Effect.NONE),
     Effect.PARTIAL.explain(_AFTER_WRITE): ("unavailable", Effect.PARTIAL),
     Effect.APPLIED.explain(_AFTER_WRITE): ("unavailable", Effect.APPLIED),
@@ -58,7 +59,8 @@ def to_problem(body: dict[str, Any]) -> dict[str, Any] | None:
     if not (isinstance(number, int) and number in _BY_GRPC_CODE and isinstance(message, str)):
         return None
     text = message.removeprefix(_PREFIX)
-    code, effect = _BY_MESSAGE.get(text, _BY_GRPC_CODE[number])
+    matches = (each for start, each in _BY_START_OF_MESSAGE.items() if text.startswith(start))
+    code, effect = next(matches, _BY_GRPC_CODE[number])
     reason = _AFTER_WRITE if effect in {Effect.PARTIAL, Effect.APPLIED} else text
     detail = effect.explain(reason)
     return {"code": code, "detail": detail, "reason": reason, "effect": effect, "retryable": False}
