@@ -158,7 +158,8 @@ def test_oversized_key_or_value_is_reported_before_importing(
 def test_rejected_key_is_reported_by_name(saved: Saved, tmp_path: Path) -> None:
     file = tmp_path / "saved.db"
     file.write_bytes(saved.snapshots[1])
-    rejected = problem(413, "value_too_large", detail="line 2: a value may have at most 0 bytes")
+    fields = {"position": "line 2", "line": 2, "reason": "a value may have at most 0 bytes"}
+    rejected = problem(413, "value_too_large", detail=f"line 2: {fields['reason']}", **fields)
     with FakeNode(rejected) as node:
         result = run("import", str(file), "--endpoints", node.endpoint)
     assert result.returncode == 1
