@@ -12,7 +12,11 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "budget):\n                session.used_at = budget.started_at",
         "budget):\n                session.used_at = clock() + session.ttl_seconds / 3",
-        Simulated(plans.LOCK_CONTENTION, "two lock holders"),
+        Tested(
+            "tests/client/core/test_lock_protocol.py::"
+            "test_a_holder_counts_its_ttl_from_before_the_node_does",
+            "received_at",
+        ),
     ),
     Mutant(
         "grace-outlasts-the-lock",
