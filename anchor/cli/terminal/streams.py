@@ -100,6 +100,31 @@ def file_type(stream: TextIO) -> int | None:
     return None
 
 
+class SecretOutput:
+    """Standard output, which may get a secret. Create this before anything is written.
+
+    A log, which is appended to or has content, keeps its mode. So does a file for one group.
+    """
+
+    def __init__(self) -> None:
+        self._is_exposed = False
+        with suppress(ImportError, OSError):  # Windows
+            import fcntl  # noqa: PLC0415
+
+            output = sys.stdout.fileno()
+            status = os.fstat(output)
+            is_log = status.st_size or fcntl.fcntl(output, fcntl.F_GETFL) & os.O_APPEND
+            is_readable = stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IROTH
+            self._is_exposed = bool(is_readable and not is_log)
+
+    def protect(self) -> None:
+        """Give the file of ``> FILE`` the mode 600 if everybody may read it."""
+        if self._is_exposed:
+            self._is_exposed = False
+            with suppress(OSError):  # a file of another user
+                os.fchmod(sys.stdout.fileno(), 0o600)
+
+
 def file_size(file: BinaryIO) -> int | None:
     """Return the size of a file, or None for a stream or an empty file."""
     with suppress(OSError):

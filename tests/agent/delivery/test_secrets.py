@@ -166,6 +166,35 @@ def test_a_typed_copy_of_the_ciphertext_is_decrypted(site):
     site.run("sync", "copy/", OWN, "--once", "--typed", "--format=yaml", "--to=-", delivers=True)
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "get {key}",
+        "get {key} --json",
+        "get {prefix} --prefix",
+        "export --prefix {prefix}",
+        "export --prefix {prefix} --format env /dev/stdout",
+        "decrypt <word",
+        "decrypt --file word",
+    ],
+)
+def test_a_redirection_becomes_private_if_it_gets_a_secret(site, command):
+    words = command.format(key=site.key, prefix=site.prefix)
+    script = f'rm -f out; umask 022; "$@" {words} {OWN} >out && stat -c %a out && rm out'
+
+    def mode():
+        variables = environment(ANCHOR_ENDPOINTS=site.endpoints[0])
+        shell = ["sh", "-c", script, "sh", *COMMAND]
+        return subprocess.check_output(shell, cwd=site.directory, env=variables, text=True)
+
+    site.put("plain")
+    site.client.put(f"{site.prefix}a", "x" * 100_000)  # is written before the secret
+    if not command.startswith("decrypt"):
+        assert mode() == "644\n"
+    (site.directory / "word").write_bytes(site.plant())
+    assert mode() == "600\n"
+
+
 def test_export_puts_no_secret_into_a_world_readable_file(site):
     site.plant()
     export = "export", "--prefix", site.prefix, "--format=dir", OWN, "files"

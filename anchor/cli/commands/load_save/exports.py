@@ -6,10 +6,11 @@ import errno
 import json
 import os
 import re
-import stat
 import shlex
+import stat
 import sys
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -33,7 +34,7 @@ from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.history import ARCHIVE_OPTIONS, AT_OPTION, REVISION_OPTION, history_errors
 from anchor.cli.remote.secret_lines import with_values
-from anchor.cli.remote.secrets import ciphertext_error, decrypted
+from anchor.cli.remote.secrets import ciphertext_error, decrypted, output_decrypter
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, OK, ask, may_ask
 from anchor.cli.terminal.progress import Progress
@@ -89,7 +90,10 @@ def export(client: Client, plan: RunSubcommand) -> None:
 
 @contextmanager
 def _exported_chunks(
-    client: Client, plan: RunSubcommand, on_secret: Callable[[bytes], None] = lambda _: None
+    client: Client,
+    plan: RunSubcommand,
+    name: str,
+    on_secret: Callable[[bytes], None] = lambda _: None,
 ) -> Iterator[Iterator[bytes]]:
     """Yield the JSON lines. ``on_secret`` gets the key of each value that is to be decrypted."""
     prefix, revision = os.fsencode(plan.options.get("prefix", "")), plan.options.get("revision")
@@ -98,13 +102,14 @@ def _exported_chunks(
     decrypts = plan.should_decrypt and plan.options.keys() & {"identity", "format"}
     with open_source(client, plan) as source, Progress("exporting") as progress:
         chunks = progress.counting(source.export(prefix, point))
-        yield _decrypted_chunks(plan, chunks, on_secret) if decrypts else chunks
+        yield _decrypted_chunks(plan, chunks, name, on_secret) if decrypts else chunks
 
 
 def _decrypted_chunks(
-    plan: RunSubcommand, chunks: Iterator[bytes], on_secret: Callable[[bytes], None]
+    plan: RunSubcommand, chunks: Iterator[bytes], name: str, on_secret: Callable[[bytes], None]
 ) -> Iterator[bytes]:
     """Decrypt the values. The identity for an archive need not be a recipient of its secrets."""
+    decrypt = output_decrypter(plan) if is_standard_output(name) else partial(decrypted, plan)
     kept = 0
 
     def convert(key: bytes, value: bytes) -> bytes:
@@ -112,7 +117,7 @@ def _decrypted_chunks(
         if is_encrypted(value):
             on_secret(key)
         try:
-            return decrypted(plan, key, value)
+            return decrypt(key, value)
         except DecryptionError:
             if "archive" not in plan.options:
                 raise
@@ -129,7 +134,7 @@ def _export_lines(client: Client, plan: RunSubcommand, name: str) -> int:
     """Stream JSON lines, and return their number."""
     _check_kind_of_file(name)
     count, detector = 0, PrefixDetector(name, plan.options.get("prefix"))
-    with open_output(name) as output, _exported_chunks(client, plan) as chunks:
+    with open_output(name) as output, _exported_chunks(client, plan, name) as chunks:
         for chunk in chunks:
             detector.inspect(chunk)
             output.write(chunk)
@@ -142,7 +147,7 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
     """Render all keys, and only then write. Return their number."""
     prefix = os.fsencode(plan.options.get("prefix", ""))
     decrypted_keys: list[bytes] = []
-    with _exported_chunks(client, plan, decrypted_keys.append) as chunks:
+    with _exported_chunks(client, plan, name, decrypted_keys.append) as chunks:
         keys = read_export(prefix, chunks)
     secrets = [name for name, value in keys.keys.items() if is_encrypted(value)]
     if secrets and NO_DECRYPT_SWITCH.flag not in plan.switches:

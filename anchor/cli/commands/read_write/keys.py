@@ -43,9 +43,9 @@ from anchor.cli.remote.routes import reading
 from anchor.cli.remote.secret_lines import with_value
 from anchor.cli.remote.secrets import (
     ciphertext_error,
-    decrypted,
     describe_mistaken_secret,
     encrypted,
+    output_decrypter,
     plain_text_error,
     reject_ciphertext,
 )
@@ -109,7 +109,7 @@ def get(client: Client, plan: RunSubcommand) -> int:
         suggest_prefix(client, plan)
         return code
     if plan.should_decrypt and ENCRYPTED_PREFIX in value:
-        decrypt = partial(decrypted, plan)
+        decrypt = output_decrypter(plan)
         value = with_value(value, decrypt) if plan.as_json else decrypt(key, value)
     # No program reads a terminal or /dev/null, to which scripts write to test whether a key exists.
     is_device = file_type(sys.stdout) == stat.S_IFCHR
@@ -152,10 +152,11 @@ def _get_prefix(client: Client, plan: RunSubcommand) -> int:
     at = plan.options.get("at")
     revision = plan.options.get("revision") or revision_of(client, at, plan.consistency)
     await_history(client, prefix, revision, plan.consistency)
+    decrypt = output_decrypter(plan)
     for stored in client.items(prefix, revision=revision, consistency=plan.consistency):
         entry = stored
         if is_encrypted(stored.value) and plan.should_decrypt:
-            entry = replace(stored, value=decrypted(plan, stored.key, stored.value))
+            entry = replace(stored, value=decrypt(stored.key, stored.value))
         sys.stdout.buffer.write(format_entry(entry))
     sys.stdout.buffer.flush()
     return OK

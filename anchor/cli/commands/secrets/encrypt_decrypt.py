@@ -23,7 +23,7 @@ from anchor.cli.remote.secrets import (
 )
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, USAGE, write
-from anchor.cli.terminal.streams import open_input
+from anchor.cli.terminal.streams import SecretOutput, open_input
 from anchor.client import DecryptionError
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.text import (
@@ -67,6 +67,7 @@ def encrypt(plan: RunSubcommand) -> int:
 def decrypt(plan: RunSubcommand) -> int:
     """Print the plain text of the one encrypted value in standard input, or all of ``--file``."""
     os.environ.update(plan.variables)
+    SecretOutput().protect()
     if "file" in plan.options:
         return _decrypt_file(plan, plan.options["file"])
     try:
