@@ -12,6 +12,7 @@ from anchor.client import Client, aio
 
 SHELL = os.environ["ANCHOR_ENDPOINTS"]
 EARLY, WITHOUT_SESSIONS, FROM_VARIABLE = Client(), Client(sessions=False), Client(SHELL)
+FROM_LIST = Client(SHELL.split(","))
 EARLY_ASYNC = aio.Client()
 
 rejected = partial(pytest.raises, RuntimeError, match="would write to the shell's cluster")
@@ -31,7 +32,7 @@ def test_without_a_fixture_it_writes():
 
 
 def test_each_kind_of_write_is_rejected(anchor_client):
-    for client in (EARLY, WITHOUT_SESSIONS, FROM_VARIABLE):
+    for client in (EARLY, WITHOUT_SESSIONS, FROM_VARIABLE, FROM_LIST):
         for write in (
             partial(client.put, "app/new", "1"),
             partial(client.delete, "app/kept"),
@@ -66,7 +67,7 @@ def test_a_fixture_is_requested_late(request):
         EARLY.delete("app/kept")
 
 
-def test_a_list_of_endpoints_is_deliberate(anchor_node):
+def test_a_client_of_the_test_itself_is_deliberate(anchor_node):
     with Client([SHELL]) as client:
         client.put("on-purpose", "1")
 
@@ -82,5 +83,5 @@ def test_afterwards_it_writes_again():
 
 
 def test_the_sessions_fixture_protects_later_tests_too(anchor_endpoints):
-    with EARLY, WITHOUT_SESSIONS, FROM_VARIABLE, rejected():
+    with EARLY, WITHOUT_SESSIONS, FROM_VARIABLE, FROM_LIST, rejected():
         EARLY.delete("app/kept")

@@ -250,7 +250,8 @@ class Endpoints:
 def variable_of(endpoints: object) -> str | None:
     """Return the value of ``ANCHOR_ENDPOINTS`` if a client's argument is that, or the default."""
     value = os.environ.get("ANCHOR_ENDPOINTS", "")
-    return value if isinstance(endpoints, str) and endpoints in {FROM_ENVIRONMENT, value} else None
+    forms = (FROM_ENVIRONMENT, value, value.split(","), tuple(value.split(",")))
+    return value if endpoints in forms else None
 
 
 def parse_endpoints(endpoints: object) -> tuple[str, ...]:
