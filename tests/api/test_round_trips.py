@@ -46,11 +46,7 @@ class Trips:
             add_user(store, "ann", Permissions((ALL_KEYS,), (ALL_KEYS,)))
         self.discovery = ["GET /whoami", "GET /members"] if is_secure else ["GET /status"]
         # The key may be encrypted, and a user may lack the permission to read it.
-        self.before_put = (
-            ["GET /whoami", "GET /kv R", "GET /whoami"]
-            if is_secure
-            else ["GET /kv R", "GET /status"]
-        )
+        self.before_put = ["GET /whoami", "GET /kv R"] if is_secure else ["GET /kv R"]
         # The node must know all keys of a session before it lets a user delete them.
         self.close = "DELETE /sessions RW" if is_secure else "DELETE /sessions W"
         self._calls, self._requests = store.calls, []
