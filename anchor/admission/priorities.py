@@ -67,6 +67,6 @@ def priority_of_request(head: bytes) -> Priority:
 
 
 def _renews_a_lock(request: bytes) -> bool:
-    """Recognize how holders renew up to 0.5.0: with a transaction that only checks their key."""
+    """Recognize the transaction with which a holder checks its key after a failed keepalive."""
     head, _, body = request.partition(b"\r\n\r\n")
     return _ONE_COMPARISON.fullmatch(body) is not None and b"\r\nX-Session: " in head

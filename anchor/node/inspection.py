@@ -178,8 +178,6 @@ def _explain(error: TransportError, seconds: float) -> tuple[str, str]:
         return UNREACHABLE, _no_response(seconds)
     if not isinstance(error, CallRejected):
         return UNREACHABLE, str(error)
-    if error.code == "unimplemented":
-        return UNSUPPORTED, _TOO_OLD
     # A node that rejects this one, such as one with a new data directory, is not the member.
     is_member = error.code in {"resource_exhausted", "internal", "malformed"}
     return FAILED if is_member else UNREACHABLE, f"it rejected the request: {error.detail}"

@@ -21,7 +21,7 @@ that the leader has not committed. Therefore:
 If a follower vanishes with an open offer and the other cannot store entries, no member can tell
 whether the entry is committed, and reads wait. An offer cannot be withdrawn safely, because a
 restarted follower could still receive it. So the leader stops making offers when a follower lags,
-is silent or is low on space. Both must also report their bound, which releases up to 0.8.0 do not.
+is silent or is low on space. Both must also have reported their bound recently.
 """
 
 from __future__ import annotations

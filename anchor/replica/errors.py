@@ -76,7 +76,7 @@ class Overloaded(Rejection):
 class Stalled(Rejection):
     """This node cannot apply committed entries, so the client should use another node.
 
-    It shares the code of Overloaded, on which every released client tries the next node.
+    It shares the code of Overloaded, on which a client tries the next node.
     """
 
     code = Overloaded.code
@@ -237,7 +237,7 @@ class UpgradeInProgress(Rejection):
 
 
 class NoTimes(Rejection):
-    """A request has a time or an age, but the cluster does not record times yet."""
+    """A request has a time or an age, but the leader has not dated the state yet."""
 
     code = UpgradeInProgress.code
     status = UpgradeInProgress.status

@@ -111,8 +111,8 @@ move. Transfers complete at any speed and never restart because they are slow:
 * heartbeats bypass a congested stream (``peer``), so leader and follower stay in contact;
 * a stream whose first message is large sends a small one first, because the receiver closes streams
   that do not identify their sender in time;
-* receive windows are sized to the link (``rpc.window``), because a leader of an older version uses
-  one connection for everything and treats a late ping response as a failure.
+* receive windows are sized to the link (``rpc.window``), so that a large message does not delay the
+  other calls on its connection for long.
 """
 
 from __future__ import annotations

@@ -140,7 +140,7 @@ class Archiver:
         if self._host.raft.is_removed or not self._host.machine.applied_index:
             return "this node to join a cluster"
         if not self._can_archive:
-            return "protocol 5, which is enabled once all members support it"
+            return "the first entry with the rules of protocol 5 or later"
         if self.timeline.surveyed_at == -math.inf:
             return "a response from the location"
         if self._backups.location_memory.is_paused:

@@ -223,7 +223,7 @@ class Timeline:
     def _may_continue(self, survey: Survey) -> bool:
         """Return whether a head that cannot be compared may be continued all the same.
 
-        Earlier releases write no marker, and keep no entries before the head.
+        The archives of early releases have no marker, and no entries before the head.
         """
         is_unused = survey.needs_backup and survey.head.log_index == survey.gap_index
         if survey.marker is None or is_unused:
@@ -302,5 +302,5 @@ class Timeline:
 
 
 def _timeline_in(report: dict[str, Any]) -> str | None:
-    """Return the timeline that a peer has verified. Release 0.4.0 knows only the first field."""
+    """Return the timeline that a peer has verified."""
     return report.get("timeline") or report.get("awaits_backup")

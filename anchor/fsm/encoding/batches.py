@@ -164,7 +164,7 @@ def encode_batch(
     """Combine encoded commands into the payload of one entry.
 
     ``origin`` (64 bits) identifies the process that built the batch, and ``number`` counts its
-    batches from 1. ``authors`` comes from ``encode_authors``, and needs protocol 5.
+    batches from 1. ``authors`` comes from ``encode_authors``.
     """
     parts: list[bytes] = []
     for command in commands:
@@ -184,7 +184,7 @@ def clock_suffix(clock_ms: int) -> bytes:
 
 
 def wall_suffix(unix_seconds: float) -> bytes:
-    """Return the suffix with which the leader dates a batch. It needs protocol 5."""
+    """Return the suffix with which the leader dates a batch."""
     wall_us = int(unix_seconds * 1_000_000)
     if not 0 < wall_us <= MAX_WALL_US:
         wall_us = 1 if wall_us <= 0 else MAX_WALL_US

@@ -21,7 +21,7 @@ times the seconds since 2020, which the restoring process writes into the log fo
   wrong clock advances, so it adds up to another billion, which separates two restores of a backup.
 - Even long revisions stay below 2**53, the limit of exact integers in JavaScript and jq.
 
-A cluster upgraded from an older protocol enables revisions once all members support them. It cannot
+A cluster upgraded from an older protocol enables revisions with its first new entry. It cannot
 know whether it was ever restored, so it also starts from the clock. Only a cluster without any
 writes starts at 1.
 

@@ -169,7 +169,7 @@ class RemovalCheck:
             local.address,
             local.http_address,
             local.incarnation,
-            forwarded=True,  # An older version would forward it without ``rejoin``.
+            forwarded=True,  # The caller tries each peer until it finds the leader.
             rejoin=True,
         )
         if self._is_returning:

@@ -10,8 +10,8 @@ But each peer records the votes and acknowledgements that it has received since 
    most for their responses.
 2. It keeps querying at growing intervals, because a peer with newer knowledge may have been down,
    and because a VM that is restored while running does not restart.
-3. A stale directory durably gets a new incarnation, and the node stops. All members, including
-   older versions, then treat the old incarnation as a lost disk and ignore its messages and votes.
+3. A stale directory durably gets a new incarnation, and the node stops. All members then treat the
+   old incarnation as a lost disk and ignore its messages and votes.
 4. ``--replace`` adds it back as a new member with its existing data. Its log is treated like that
    of any lagging member: committed entries stay and the rest is overwritten. It does not vote until
    it has caught up.
@@ -123,7 +123,7 @@ class StaleDirectoryMonitor:
 def warn_about_lost_entries(raft: Raft, events: Events) -> None:
     """As leader, warn about followers that have lost entries which they had acknowledged.
 
-    This catches a rollback under a running node, or under an older version without the check.
+    This catches a rollback under a running node.
     """
     for member_id, index in raft.take_lost_indexes().items():
         events.emit(

@@ -178,7 +178,7 @@ class HistoryView:
             return self._check(point.revision or 0, oldest)
         if self._times.oldest_ms is None:
             raise self._with_range(
-                NoTimes, "changes have times only once all members are upgraded; use a revision"
+                NoTimes, "no change has a time yet; repeat the request, or use a revision"
             )
         if self._is_ahead(point):
             raise self._with_range(FutureRevision, f"{time_text(time_ms)} is in the future")

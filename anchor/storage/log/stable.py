@@ -86,13 +86,13 @@ def encode_identity(identity: Identity) -> bytes:
         "incarnation": identity.incarnation,
         "cluster_id": identity.cluster_id,
     }
-    if identity.lost_state:  # older versions ignore this, but see the new incarnation
+    if identity.lost_state:
         fields["forgotten"] = identity.lost_state
     if identity.succeeds:
         fields["succeeds"] = identity.succeeds
     if identity.restored:
         fields["restored"] = True
-    if divergence := identity.divergence:  # versions up to 0.8.0 ignore this
+    if divergence := identity.divergence:
         fields["diverged"] = {"index": divergence.index, "outvoted": divergence.is_outvoted}
     return json.dumps(fields, sort_keys=True).encode()
 

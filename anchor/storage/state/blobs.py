@@ -12,7 +12,8 @@ Every flush starts a new file, however little it writes, and RocksDB never merge
 are therefore relocated together (:class:`MergePolicy`).
 
 Releases before protocol 7 leave blob files out of their snapshots, so none is written until the
-cluster has that protocol. Older records move into blob files when their tables are compacted.
+cluster has that protocol, and until then a node can return to such a release. Older records
+move into blob files when their tables are compacted.
 """
 
 from __future__ import annotations

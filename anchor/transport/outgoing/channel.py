@@ -46,7 +46,7 @@ INSPECT = f"/{PEER}/Inspect"
 INSTALL_SNAPSHOT = f"/{PEER}/InstallSnapshot"
 FORWARD_STREAM = f"/{FORWARD}/Forward"
 
-# Only this text tells a released version's client port from a peer port that lacks a method.
+# Only this text tells a node's client port from a peer port that lacks a method.
 _CLIENT_PORT_HINT = "help etcd"
 
 

@@ -84,8 +84,7 @@ class Handshake(NamedTuple):
     rejection: str = ""
     """The reason if the peer is rejected.
 
-    A plaintext peer gets it as the status of each call, the only place where the released version
-    reads it.
+    A plaintext peer gets it as the status of each call.
     """
 
 

@@ -118,7 +118,6 @@ def _membership_messages(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     for admin_request in ADMIN_REQUESTS:
         request = AdminRequest(admin_request, forwarded=True)
         yield "admin_request", codec.encode_admin_request(header, request)
-        yield "join", codec.encode_admin_request_as_join(header, request)
     yield "admin_response", codec.encode_response(AdminResponse("not_a_member", "no"))
     yield (
         "join_response",

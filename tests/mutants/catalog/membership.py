@@ -229,7 +229,7 @@ MEMBERSHIP = (
         "base-needs-all-members",
         "a dead member keeps an upgraded cluster from accepting writes",
         "node/membership/protocol_version.py",
-        "if configuration.is_below_base:",
+        "if configuration.protocol_version < BASE_PROTOCOL:",
         "if False:",
         Tested(
             "tests/node/membership/test_protocol_version.py"
