@@ -19,7 +19,7 @@ from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
 from tests.raft.invariants import Violation, require
 from tests.simulation.checkers import LeaseSafety
-from tests.simulation.faults.admin import upgrade
+from tests.simulation.faults.admin import install_this_release, raise_protocol
 from tests.simulation.faults.basic import ANY, TRIGGERING, Fault
 from tests.simulation.faults.triggers import Trigger
 from tests.simulation.plan import Plan
@@ -209,10 +209,11 @@ class Simulation:
         for node in self.cluster.nodes.values():
             node.sync_ms.reset()
             node.rate.reset()
+            install_this_release(self.cluster, node)
             node.start()
             node.resume_all()
             node.do(lambda node=node: node.raft.set_free_space(FreeSpace.PLENTY))
-        upgrade(self.cluster)
+        raise_protocol(self.cluster)
         for client in self.clients:
             client.stop()
         for watcher in self.watchers:

@@ -15,7 +15,7 @@ from anchor.conventions.protocols import NEWEST_PROTOCOL
 from tests.simulation.faults import basic, witness
 from tests.simulation.faults.basic import ANY, FOLLOWER, LEADER, TRIGGERING
 from tests.simulation.faults.triggers import Trigger
-from tests.simulation.plan import FAULT_KINDS, generate_plan, with_duration
+from tests.simulation.plan import FAULT_KINDS, generate_plan, with_duration, with_old_log
 from tests.simulation.world.network import RELIABLE
 from tests.simulation.world.witness import FIRST_LOCATION, WitnessConditions
 
@@ -47,7 +47,7 @@ def generate_witness_plan(seed: int) -> Plan:
     if not starts_with_witness:
         faults.append(witness.ChangeWitness(0.0, duration_ms=FAULT_PHASE_MS))
     extra = rng.choices(list(_EXTRA_WORKLOADS), list(_EXTRA_WORKLOADS.values()))[0]
-    return replace(
+    plan = replace(
         plan,
         voters=voters,
         spares=rng.choice((1, 1, 2)) if changes_members else 0,
@@ -72,6 +72,9 @@ def generate_witness_plan(seed: int) -> Plan:
         watchers=int(extra == "watch"),
         tick_clients=2 * (extra == "ticks"),
     )
+    if rng.random() < 0.15:  # With the witness, one upgraded node of a pair can raise the protocol.
+        return with_old_log(plan, (5, 6), rng.uniform(0, FAULT_PHASE_MS))
+    return plan
 
 
 def _draw_failures(rng: random.Random, voters: int) -> list[Fault]:

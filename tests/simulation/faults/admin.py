@@ -5,11 +5,13 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from math import inf
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, cast
 
-from anchor.conventions.protocols import NEWEST_PROTOCOL
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
 from anchor.fsm import Compact, encode_command
+from anchor.node.events import Events
 from anchor.node.membership.promotion import is_caught_up
+from anchor.node.membership.protocol_version import ProtocolNegotiator
 from anchor.raft import Configuration, Member, RejectedError
 from tests.simulation.faults.basic import Fault
 
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Iterable
 
+    from anchor.transport import Transport
     from tests.simulation.world.cluster import Cluster
     from tests.simulation.world.node import Node
 
@@ -76,32 +79,49 @@ class Compaction(Fault):
 
 @dataclass(frozen=True, slots=True)
 class Upgrade(Fault):
-    """A rolling upgrade completes, so that the cluster can switch to the newest protocol."""
+    """All nodes leave an old release, at random times within ``spread_ms``.
 
+    With 0, that is a full stop. Otherwise it is a rolling upgrade that ignores readiness, which may
+    interrupt the service but must lose nothing.
+    """
+
+    spread_ms: float = 0.0
     name: ClassVar[str] = "upgrade"
     is_cluster_wide: ClassVar[bool] = True
 
-    def inject(self, cluster: Cluster, rng: random.Random) -> None:  # noqa: ARG002 - uses no randomness
-        upgrade(cluster)
+    def inject(self, cluster: Cluster, rng: random.Random) -> None:
+        def restart(node: Node, down_ms: float) -> None:
+            was_up = node.up
+            install_this_release(cluster, node)
+            if was_up:
+                cluster.later(down_ms, node.start)
+
+        for node in cluster.nodes.values():
+            cluster.later(rng.uniform(0, self.spread_ms), restart, node, rng.uniform(1, 300))
+        raise_protocol(cluster)
 
 
-def upgrade(cluster: Cluster) -> None:
-    """Retry until the cluster uses the newest protocol, as the product's leader does."""
+def install_this_release(cluster: Cluster, node: Node) -> None:
+    """Stop a node that runs an old release, and replace its program."""
+    if node.is_old:
+        node.crash()
+        node.protocol = NEWEST_PROTOCOL
+        cluster.trace.fault(node.id, "upgraded")
+
+
+def raise_protocol(cluster: Cluster) -> None:
+    """Run the upgraded leaders' periodic negotiation until the cluster has the base protocol."""
     leader = cluster.leader()
-    if leader is not None:
-        if leader.raft.cluster_supports(NEWEST_PROTOCOL):
+    if leader is not None and not leader.is_old:
+        if leader.raft.cluster_supports(BASE_PROTOCOL):
             return
-        leader.do(lambda: propose_newest_protocol(leader))
-    cluster.agenda.after(RETRY_INTERVAL_MS, upgrade, cluster)
+        leader.do(lambda: _negotiate(leader))
+    cluster.agenda.after(RETRY_INTERVAL_MS, raise_protocol, cluster)
 
 
-def propose_newest_protocol(leader: Node) -> None:
-    """Propose the newest protocol unless another configuration change is in progress."""
-    configuration = leader.raft.committed_configuration
-    if leader.raft.configuration == configuration:
-        with suppress(RejectedError):
-            newest = replace(configuration, protocol_version=NEWEST_PROTOCOL)
-            leader.raft.propose_configuration(newest)
+def _negotiate(leader: Node) -> None:
+    no_transport = cast("Transport", None)  # The base needs no queries.
+    ProtocolNegotiator(leader.raft, no_transport, Events(), BASE_PROTOCOL).try_upgrade()
 
 
 class IgnoredOutcome:

@@ -202,21 +202,6 @@ class Flapping(Fault):
 
 
 @dataclass(frozen=True, slots=True)
-class OtherRelease(Fault):
-    """A node restarts as release 0.8.0, which has no early commits, or returns from it."""
-
-    name: ClassVar[str] = "other release"
-
-    def inject(self, cluster: Cluster, rng: random.Random) -> None:
-        node = self.find_target(cluster, rng)
-        if node.up:
-            node.crash()
-            node.knows_offers = not node.knows_offers
-            cluster.trace.fault(node.id, "upgraded" if node.knows_offers else "downgraded")
-            cluster.later(self.duration_ms, node.start)
-
-
-@dataclass(frozen=True, slots=True)
 class SlowDisk(Fault):
     """Syncs are slow. A disk counts as stalled when a sync takes over a second."""
 

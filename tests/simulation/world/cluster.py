@@ -92,6 +92,7 @@ class Cluster:
             self.witness.create() if has_witness else None,
         )
         for node in self.nodes.values():
+            node.protocol = protocol_version
             if node.id in ids[:voters]:
                 node.disk.append([first], HardState(1))
                 node.disk.sync()

@@ -19,9 +19,10 @@ from anchor.node.consistency import Consistency
 from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.requests.request import WriteKey
-from anchor.replica.errors import NodeError, Removed
+from anchor.replica.errors import NodeError, Removed, UpgradeInProgress
 from tests.fsm.counting import counter_of, finish
 from tests.simulation.world.node import TICK_MS
+from tests.simulation.world.old_release import HISTORY_PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -147,9 +148,6 @@ class NodeStore:
     def term(self) -> int:
         return self._node.raft.term
 
-    def supports(self, protocol_version: int) -> bool:
-        return self._node.raft.cluster_supports(protocol_version)
-
     @property
     def revision(self) -> int:
         return self._machine.revision
@@ -203,6 +201,8 @@ class NodeStore:
         """Allow everything: a simulated cluster has no users."""
 
     def _wait(self, invoke: Callable[[Pending], None]) -> object:
+        if self._node.protocol < HISTORY_PROTOCOL:
+            raise UpgradeInProgress("this release lacks etcd's API")
         wait = GreenletWaiter(self._node, self._on_crash)
         invoke(wait)
         return wait.wait()
