@@ -322,7 +322,7 @@ def test_configuration_encoding_round_trips_and_is_deterministic() -> None:
     assert Configuration.decode(agreed.encode()) == agreed
     again = Configuration(dict(reversed(members.items())))
     assert replace(agreed, members=again.members).encode() == agreed.encode()
-    assert agreed.encode().count(b"next_address") == 1  # older versions reject even an empty one
+    assert agreed.encode().count(b"next_address") == 1  # an empty one would change the digest
 
 
 VALID = json.loads(configuration(["n1"], learners=["n2"]).encode())

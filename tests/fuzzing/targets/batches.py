@@ -107,7 +107,7 @@ def _read(data: bytes) -> object:
 
 
 def _read_by_protobuf(data: bytes) -> object:
-    """Decode with protobuf only, as older versions do."""
+    """Decode with protobuf only, without the fast path."""
     with (
         mock.patch.object(batches, "read_writes", return_value=([], 0)),
         mock.patch.object(batches, "read_updates", return_value=([], data)),

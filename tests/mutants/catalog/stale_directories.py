@@ -119,7 +119,7 @@ STALE_DIRECTORIES = (
     ),
     Mutant(
         "stale-directory-keeps-incarnation",
-        "members of older versions keep accepting a stale data directory",
+        "other members keep accepting a stale data directory",
         "storage/directory.py",
         "incarnation=incarnation, lost_state=lost_state",
         "lost_state=lost_state",

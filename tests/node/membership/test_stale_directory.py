@@ -169,7 +169,7 @@ def test_running_node_stops_when_a_returning_peer_proves_it_stale(
 def test_leader_warns_about_a_follower_that_lost_entries(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """This covers older versions and resumed VMs, which do not check at start-up."""
+    """This covers resumed VMs, which do not check at start-up."""
     lost = {"n2": 12}
     core, events = SimpleNamespace(take_lost_indexes=lambda: lost), Events()
     warn_about_lost_entries(core, events)  # type: ignore[arg-type]  # a sufficient fake

@@ -130,7 +130,8 @@ def test_the_log_may_be_switched_just_before_it_is_padded(node, monkeypatch):
     assert not node.write(100)
     node.assert_survives_a_kill()
     node.directory.log.sync()
-    assert old not in live_logs(old.parent, read_manifest(current_manifest(old.parent)))
+    assert old in live_logs(old.parent, read_manifest(current_manifest(old.parent)))
+    node.assert_survives_a_kill()
 
 
 @pytest.mark.parametrize("free_bytes", [0, 5, PAGE_BYTES + 1000])
