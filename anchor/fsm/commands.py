@@ -69,9 +69,9 @@ def write_from_fields(fields: WriteFields) -> Write:
 class OpenSession(NamedTuple):
     """Creates a session, or gives ABORTED if ``max_sessions`` leaves no room for it.
 
-    The session is counted for ``client`` (``apply/session_limit.py``). A
-    ``number`` that is in use gives REUSED, and 0 derives the number from the log position.
-    ``owner`` is only stored, for the API layer to authorize requests with.
+    The session is counted for ``client`` (``apply/session_limit.py``). A ``number`` that is in use
+    gives REUSED, and 0 derives the number from the log position. ``owner`` is only stored, for the
+    API layer to authorize requests with.
     """
 
     ttl_ms: int

@@ -41,7 +41,6 @@ EXPECTED_EVENTS = [
     "log overwritten",
     "rollback detected",
     "members changed",
-    "other release",
     "promoted",
     "put done",
     "put unknown",
@@ -57,6 +56,7 @@ EXPECTED_EVENTS = [
     "transaction rejected",
     "transaction unknown",
     "transfer",
+    "upgrade",
     "watch ended: compacted",
 ]
 

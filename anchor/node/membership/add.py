@@ -245,7 +245,7 @@ class MemberAdder:
     def _check_existing(self, member: Member, deadline: float) -> None:
         """Reject an operator's add request if the member now runs on another data directory.
 
-        A learner is invited, because a stored configuration may list one that never was.
+        A learner is invited, because a stored configuration may list one that was never invited.
         """
         if member.id == self._raft.id or self._transport.connected(member.id):
             return
