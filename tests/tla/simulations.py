@@ -9,9 +9,14 @@ from tests.simulation.plan import Plan, generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
 from tests.simulation.witness_plan import generate_witness_plan
 from tests.simulation.world import node as nodes
+from tests.simulation.world.old_release import OldReplica
 from tests.tla.recording import RecordedReplica
 from tests.tla.traces import Trace, completed
 from tests.tla.witness_recording import RecordedWitnessCore
+
+
+class RecordedOldReplica(RecordedReplica, OldReplica):
+    """The replica of an old release, whose steps are recorded too."""
 
 
 def record(plan: Plan) -> Trace:
@@ -30,7 +35,8 @@ def record_with_failure(plan: Plan) -> tuple[Trace, SimulationFailed | None]:
         journal = trace
 
     failure = None
-    with mock.patch.multiple(nodes, ObservedRaft=Core, Replica=RecordedReplica):
+    replicas = {"Replica": RecordedReplica, "OldReplica": RecordedOldReplica}
+    with mock.patch.multiple(nodes, ObservedRaft=Core, **replicas):
         try:
             Simulation(plan).run()
         except SimulationFailed as error:
