@@ -114,7 +114,6 @@ UNRESTRICTED_STATE = {
     "session",
     "session_use",
     "session_revisions",  # returned only after an authorized renewal of that session
-    "supports",
     "term",
     "would_compact",
 }

@@ -10,7 +10,7 @@ from tests.cluster.harness.network import Network, unavailable_reason
 from tests.cluster.processes import Cluster, running_cluster
 from tests.cluster.shims import compile_shim
 from tests.released.running import require_sources
-from tests.released.versions import VERSION_0_7
+from tests.released.versions import RELEASED
 from tests.support.waiting import eventually
 
 
@@ -40,16 +40,16 @@ def test_a_killed_leader_is_replaced_without_an_election_timeout(tmp_path):
         eventually("the cause is logged", lambda: cause in follower.log_path.read_text())
 
 
-@pytest.mark.parametrize("is_mixed", [False, True], ids=["one version", "with 0.7.0"])
+@pytest.mark.parametrize("is_mixed", [False, True], ids=["one version", "with the last release"])
 def test_a_leader_behind_a_rejecting_firewall_serves_no_stale_lease_read(tmp_path, is_mixed):
-    """To its followers, it looks as if it had been killed. 0.7.0 first leads and then follows."""
+    """To its followers, it looks as if it had been killed. The release leads, and then follows."""
     if reason := unavailable_reason():
         pytest.skip(reason)
     shim = str(compile_shim("own_address", tmp_path))
     with Network() as network:
         hosts = [network.address(number) for number in (1, 2, 3)]
         with Cluster(tmp_path, 3, "--request-timeout=1s", hosts=hosts) as cluster:
-            cluster.nodes[0].sources = require_sources(VERSION_0_7) if is_mixed else None
+            cluster.nodes[0].sources = require_sources(RELEASED[-1]) if is_mixed else None
             for node in cluster.nodes:
                 node.start(LD_PRELOAD=shim, OWN_ADDRESS=node.host)
             for leader in cluster.nodes[: 2 if is_mixed else 1]:

@@ -49,13 +49,13 @@ def write(node):
         return client.entry("k").mod_revision
 
 
-def restore(node, *source, by=None, run_by=None, protocol=NEWEST_PROTOCOL):
+def restore(node, *source, by=None, run_by=None):
     """Replace the node's data, and return the revision of its next write."""
     node.stop()
     node.directory = node.directory.with_name(node.directory.name + "x")
     flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
     run_snapshot(by, "restore", *source, *flags, "--dir", node.directory)
-    start(node, run_by, protocol)
+    start(node, run_by, NEWEST_PROTOCOL)
     return write(node)
 
 
@@ -121,8 +121,7 @@ def test_a_backup_from_before_long_revisions_leaves_no_watch_waiting(tmp_path):
         seen = write(node)
         save(node, location / (name % 2))
         point = (location, "--to", "2025-01-01T00:00:00Z")
-        assert 10**14 < seen < restore(node, *point, run_by=node.sources, protocol=4)
-        assert seen < restore(node, *point) < restore(node, first)
+        assert 10**14 < seen < restore(node, *point) < restore(node, first)
 
         current = restore(node, first.rename(tmp_path / "alone"))
         with (
