@@ -140,7 +140,7 @@ class Archiver:
         if self._host.raft.is_removed or not self._host.machine.applied_index:
             return "this node to join a cluster"
         if not self._can_archive:
-            return "the first entry with the rules of protocol 5 or later"
+            return "protocol 5 or later, which the first upgraded leader enables"
         if self.timeline.surveyed_at == -math.inf:
             return "a response from the location"
         if self._backups.location_memory.is_paused:
