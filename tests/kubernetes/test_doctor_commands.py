@@ -39,7 +39,7 @@ def test_every_form_of_command_reaches_the_node(kubernetes: Kubernetes) -> None:
         "election-timeout": "1500ms",
         "quota-bytes": "4GiB",
         "snapshot-rate": "0",
-        "stay-at-protocol": "6",
+        "stay-at-protocol": "7",
         "backup-continuous": True,
     }
     own = pod("/witness/anchor.default")
