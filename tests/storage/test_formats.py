@@ -8,7 +8,7 @@ import pytest
 
 from anchor.backup.recovery import examine, recover
 from anchor.backup.restore import restore
-from anchor.conventions.protocols import NEWEST_PROTOCOL
+from anchor.conventions.protocols import BASE_PROTOCOL, NEWEST_PROTOCOL
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.raft import HardState
 from anchor.storage import CorruptionError, DataDirectory
@@ -79,18 +79,18 @@ def test_installing_a_snapshot_raises_the_format(
 
 
 @pytest.mark.costly
-@each_protocol
-def test_a_restored_directory_has_the_format_of_the_backup(
-    tmp_path: Path, protocol: int, expected: int
+@pytest.mark.parametrize("protocol", range(4, BASE_PROTOCOL + 1))
+def test_a_restored_directory_has_the_format_of_the_base_protocol(
+    tmp_path: Path, protocol: int
 ) -> None:
-    """A backup from before the upgrade is the way back to an older release."""
+    """The previous release can open it. An older one must restore the backup itself."""
     with opened(tmp_path / "source") as source:
         bootstrap(source, protocol)
         backup = backup_of(source)
         content = drained(backup)
         backup.close()
     restore(reader(content), tmp_path / "d", INITIAL)
-    assert stored_format(tmp_path / "d", INITIAL.node_id) == expected
+    assert stored_format(tmp_path / "d", INITIAL.node_id) == FORMAT_OF_PROTOCOL[BASE_PROTOCOL]
 
 
 @pytest.mark.parametrize(
