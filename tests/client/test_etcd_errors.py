@@ -27,7 +27,7 @@ from tests.api.users import as_plain_node
 from tests.client.fakes import FakeNode, Reply
 from tests.client.replies import json_reply
 from tests.cluster.processes import running_cluster
-from tests.etcd.gateway.test_gateway import RecordingService
+from tests.etcd.gateway.recording_service import RecordingService
 
 TXN = "/v3/kv/txn"
 LOOK_LIKE_UNKNOWN = {errors.RequestTimeout, errors.ReadFailed}  # etcd has no error for them

@@ -5,12 +5,10 @@ from __future__ import annotations
 import json
 import select
 from base64 import b64encode
-from collections.abc import Callable, Iterator
-from typing import Any
+from collections.abc import Iterator
 
 import pytest
 from falcon.testing import Result, TestClient
-from google.protobuf.message import Message
 
 from anchor.api.app import create_app
 from anchor.etcd import etcd_pb2 as pb
@@ -24,6 +22,7 @@ from tests.api.serving import Client, Server, serving
 from tests.api.stores import NodeStore, running_store
 from tests.api.users import as_plain_node
 from tests.etcd.gateway.fake_server import FakeGatewayServer
+from tests.etcd.gateway.recording_service import RecordingService
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
 from tests.etcd.grpc.fake_server import FakeGrpcServer
 from tests.support.waiting import eventually
@@ -33,33 +32,6 @@ HEADER_TEXT = (
     '{"cluster_id":"18446744073709551615","member_id":"1",'
     '"revision":"9007199254740993","raft_term":"3"}'
 )
-
-
-class RecordingService:
-    """A fake service that records requests and returns preset responses or an error."""
-
-    def __init__(self) -> None:
-        self.requests: list[Message] = []
-        self.responses: list[Message] = []
-        self.error: EtcdError | None = None
-
-    def __getattr__(self, name: str) -> Callable[..., Any]:
-        (streams,) = {call.is_streaming for call in METHODS.values() if call.name == name}
-        return self._stream if streams else self._respond
-
-    def _respond(self, request: Message) -> Message:
-        self.requests.append(request)
-        if self.error is not None:
-            raise self.error
-        return self.responses[0]
-
-    def _stream(self, requests: Iterator[Message], send: Callable[[Message], None]) -> None:
-        for request in requests:
-            self.requests.append(request)
-            if self.responses:
-                send(self.responses.pop(0))
-            elif self.error is not None:
-                raise self.error
 
 
 @pytest.fixture
