@@ -103,6 +103,7 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     start_editing(page, "race/k")
     editor(page).fill("mine")
     page.keyboard.press("Escape")
+    press(page.get_by_role("dialog", name="Discard your changes?"), "Cancel")
     press(page, "Review")
     put(node, "race/k", "theirs", query="?ttl=1h")
     press(page, "Save")

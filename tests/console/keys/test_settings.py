@@ -120,6 +120,7 @@ def test_unsaved_edits_are_discarded_only_after_a_question(tabs, node):
     setting_field(page, "a").fill("2")
     assert page.evaluate(asks)
     page.keyboard.press("Escape")
+    press(page.get_by_role("dialog", name="Discard your changes?"), "Cancel")
     go(page, "history")
     expect(page.locator(".view-history")).to_be_attached()
     expect(setting_field(page, "a")).to_have_value("2")

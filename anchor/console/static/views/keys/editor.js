@@ -14,7 +14,7 @@ import { isEncrypted, isSame } from "../../lib/values.js";
 import { expiryField } from "./expiry-field.js";
 import { describeEnds } from "./expiry.js";
 import { writeKey } from "./requests.js";
-import { exposesSecret, guardForm, reviewChange, secretNotice } from "./review.js";
+import { exposesSecret, reviewChange, secretNotice, submitOnCtrlEnter } from "./review.js";
 import { checkSyntax } from "./syntax.js";
 import { valueField } from "./value-field.js";
 
@@ -65,17 +65,17 @@ export function openEditor({ key, entry = null, isNew, restored }, { user, wrote
     review.element.focus();
   }
 
-  async function advance() {
+  async function advance(unlessCancelled) {
     if (!review) {
       if (isNew) {
-        const { warning } = await checkSyntax({ key: currentKey(), bytes: value.read() });
+        const { warning } = await unlessCancelled(checkSyntax({ key: currentKey(), bytes: value.read() }));
         if (!warning) return save();
       }
       startReview();
       return false;
     }
     const confirmed = review;
-    await confirmed.checked;
+    await unlessCancelled(confirmed.checked);
     return review === confirmed && form.reportValidity() && save();
   }
 
@@ -159,7 +159,7 @@ export function openEditor({ key, entry = null, isNew, restored }, { user, wrote
   submit.before(back);
   name.addEventListener("input", value.checkSoon);
   form.addEventListener("input", () => (isDirty = true));
-  guardForm(form, () => isDirty);
+  submitOnCtrlEnter(form);
   if (restored) {
     expiry.rebase(entry);
     startReview();

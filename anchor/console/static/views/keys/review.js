@@ -51,18 +51,11 @@ export function secretNotice() {
     "use ", h("code", "anchor.pyz put KEY --recipient"), ".");
 }
 
-/** Let Ctrl+Enter submit a dialog's form, and keep single gestures from doing too much. */
-export function guardForm(form, isDirty) {
-  // Neither a double click nor a held key may skip the review.
-  form.querySelector("[type=submit]")
-    .addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
-  form.parentElement.addEventListener("keydown", (event) => {
-    if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
-      event.preventDefault();
-      if (!event.repeat) form.requestSubmit();
-    } else if (event.key === "Escape" && isDirty()) {
-      event.preventDefault(); // so that one key press cannot discard the edits
-      form.querySelector("footer button").focus();
-    }
+/** Let Ctrl+Enter submit a dialog's form. A held key must not skip the review. */
+export function submitOnCtrlEnter(form) {
+  form.addEventListener("keydown", (event) => {
+    if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
+    event.preventDefault();
+    if (!event.repeat) form.requestSubmit();
   });
 }

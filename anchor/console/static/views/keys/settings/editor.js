@@ -8,7 +8,7 @@ import { plural } from "../../../lib/format.js";
 import { bytesOf, parseSpelling, spell } from "../../../lib/keys.js";
 import { isEncrypted } from "../../../lib/values.js";
 import { fromDraft, toDraft } from "../notation.js";
-import { guardForm, secretNotice } from "../review.js";
+import { secretNotice, submitOnCtrlEnter } from "../review.js";
 import { describeWhitespace } from "../value.js";
 import { valueField } from "../value-field.js";
 import { valueCell } from "./cells.js";
@@ -114,7 +114,7 @@ export function editSettings({ prefix, entries, next }, filter, context) {
       isUnsaved: () => isDirty,
     });
     value.element.addEventListener("input", () => (isDirty = true));
-    guardForm(value.element.closest("form"), () => isDirty);
+    submitOnCtrlEnter(value.element.closest("form"));
   }
 
   /** Rows stay while they are edited, even if they no longer match. */

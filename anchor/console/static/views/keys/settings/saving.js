@@ -13,7 +13,7 @@ import { spell } from "../../../lib/keys.js";
 import { isEncrypted, isSame } from "../../../lib/values.js";
 import { describeEnds } from "../expiry.js";
 import { writeKeys } from "../requests.js";
-import { exposesSecret, guardForm, reviewChange } from "../review.js";
+import { exposesSecret, reviewChange, submitOnCtrlEnter } from "../review.js";
 
 export const MAX_CHANGES = 128;
 const MAX_BYTES = (3 << 20) - 128; // the limit of one transaction, less its encoding in the log
@@ -80,7 +80,7 @@ export function saveDialog({ title, saveLabel, rows, editor }, { wrote }) {
     setReview({ element, checked: Promise.all(parts.map((part) => part.checked)) });
   }
 
-  async function advance() {
+  async function advance(unlessCancelled) {
     editor?.validate();
     const problem = changes().length ? exceededLimit(changes()) : "There are no changes to save.";
     if (problem) throw new InputError(problem);
@@ -89,7 +89,7 @@ export function saveDialog({ title, saveLabel, rows, editor }, { wrote }) {
       return false;
     }
     const confirmed = review;
-    await confirmed.checked;
+    await unlessCancelled(confirmed.checked);
     return review === confirmed && form.reportValidity() && save(changes());
   }
 
@@ -119,7 +119,7 @@ export function saveDialog({ title, saveLabel, rows, editor }, { wrote }) {
   const submit = form.querySelector("[type=submit]");
   form.classList.add("settings-form");
   submit.before(back);
-  guardForm(form, isUnsaved);
+  submitOnCtrlEnter(form);
   if (!editor) startReview();
 }
 
