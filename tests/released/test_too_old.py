@@ -7,6 +7,7 @@ import json
 import pytest
 
 from anchor.conventions.protocols import BASE_PROTOCOL
+from tests.cli.processes import run
 from tests.cluster.harness.writers import Writers, missing_keys
 from tests.cluster.processes import running_cluster
 from tests.released.running import await_newest_protocol, restart
@@ -88,6 +89,8 @@ def test_the_follower_of_a_pair_is_not_ready_and_can_return_to_its_release(pair,
     pair.restore_redundancy()
     leader.write("during")
     assert_does_not_serve(node, released)
+    doctor = run("doctor", f"--endpoints={leader.url},{node.url}")
+    assert (doctor.returncode, ADVICE in " ".join(doctor.stdout.decode().split())) == (1, True)
 
     restart(node, sources)
     pair.restore_redundancy()

@@ -103,7 +103,7 @@ ERRORS = {
         "stopping": "The node is shutting down. Try another node.",
         "wrong_cluster": "The node appears to belong to another cluster. Use another node.",
         "not_ready": "A check of `/readyz` failed; see `detail`.",
-        "upgrade_in_progress": "Not all members are upgraded yet, or no change has a time yet.",
+        "upgrade_in_progress": "The cluster's protocol is too old, or no change has a time yet.",
         "rights_changed": "Permissions changed while the request was in flight. Retry.",
         "transfer_failed": "The target did not become the leader.",
     },
