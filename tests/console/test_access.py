@@ -26,7 +26,11 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
     form = dialog(page, "New user")
     for name, rule, error in (
         ("..", "", "A name starts with a letter"),
-        ("admin", "", "The user admin already exists"),
+        ("team/access:new", "", "A rule has no prefix"),
+        ("admin", "access/", "The user admin already exists"),
+        ("team/access:new", "access/ ", "Remove the stray space from “access/ ”"),
+        ("team/access:new", " access/", "Remove the stray space"),
+        ("team/access:new", "access/*/db", "There are no wildcards"),
         ("team/access:new", "access/*", "There are no wildcards"),
     ):
         form.get_by_label("Name").fill(name)
@@ -36,7 +40,6 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
     fill_rule(form, "Prefix", f"access/{MARKUP}", write=True)
     click(form, "Add a rule")
     fill_rule(form, "Key", r"access/\xff")
-    click(form, "Add a rule")  # A blank rule grants nothing.
     form.get_by_label("See the state").check()
     click(form, "Create user")
     token = take_token(page, "team/access:new")
@@ -50,6 +53,9 @@ def test_a_user_is_created_with_a_token_that_is_shown_once_and_is_deleted(tabs, 
 
     click(page, "New token")
     dialog(page, "New token").get_by_label("Label").fill(MARKUP)
+    dialog(page, "New token").get_by_label("Expires after").fill("30")
+    click(dialog(page, "New token"), "Create token")
+    expect(page.get_by_role("alert")).to_contain_text("“30” needs a number and a unit")
     dialog(page, "New token").get_by_label("Expires after").fill("30d")
     click(dialog(page, "New token"), "Create token")
     second = take_token(page, "team/access:new")
@@ -86,13 +92,13 @@ def test_an_edit_confirms_what_it_revokes_and_keeps_concurrent_changes(tabs, sec
     fill_rule(form, "All keys", "")
     change(node, "access-edited", grant={"write": [c]}, revoke={"read": [a]})
     click(form, "Save")
-    question = dialog(page, "Revoke permissions?")
-    losses = ["Read and write access/a/*", "Read and write access/b/*"]
-    expect(question.get_by_role("listitem")).to_have_text(losses)
+    question = dialog(page, "Change the access of access-edited?")
+    losses = ["Write access/a/*", "Write access/b/*"]
+    expect(question.get_by_role("list", name="Loses").get_by_role("listitem")).to_have_text(losses)
     click(question, "Cancel")
     assert user_on(node, "access-edited")["read"] == [b]
     click(form, "Save")
-    click(question, "Revoke")
+    click(question, "Change access")
     expect(page.get_by_role("cell", name="all keys")).to_be_visible()
     user = user_on(node, "access-edited")
     assert (user["read"], user["write"], user["compact"]) == ([{"prefix": ""}], [c], True)

@@ -32,6 +32,10 @@ def test_a_password_logs_in_after_auth_enable(tabs, tmp_path):
         expect(page.get_by_role("alert")).to_contain_text("password is wrong")
         log_in(page, "pw")
         expect(navigation(page)).to_contain_text(["Keys"])
+        page.get_by_role("button", name="Log out").click()
+        expect(
+            page.get_by_text("a copy of its token would work for up to two days")
+        ).to_be_visible()
         page.close()  # It may still load a view, which fails once the node stops.
 
 

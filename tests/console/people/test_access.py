@@ -18,13 +18,11 @@ def page(site, tabs):
     return page
 
 
-def test_the_issuers_are_listed_if_the_node_has_the_route(site, page):
+def test_the_issuers_are_listed(site, page):
     issuers = page.get_by_role("table", name="Issuers")
     cells = ["corp", origin(site.provider), "anchor", "email", "groups"]
     expect(issuers.get_by_role("cell")).to_have_text(cells)
     expect(page.locator(".access-heading h2")).to_have_text("admin")
-    page.route("**/issuers", lambda route: route.fulfill(status=404, json={"code": "not_found"}))
-    expect(issuers).to_have_count(0)
     expect(page.locator(".access-users")).to_contain_text("corp/admins")
 
 
@@ -48,7 +46,8 @@ def test_groups_whose_names_differ_only_in_a_slash_are_managed_separately(site, 
         expect(page.locator(".access-heading h2")).to_have_text(name)
     press(page, "Edit permissions")
     page.get_by_role("dialog").get_by_label("Write").check()
-    submit(page, "Save")
+    press(page, "Save")
+    submit(page, "Change access")
     assert user_on(site.node, "corp//ops")["write"] == [{"prefix": "corp//ops"}]
 
     press(page, "Delete user")

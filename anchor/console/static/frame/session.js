@@ -11,6 +11,9 @@ import { readItem, writeItem } from "./storage.js";
 const TOKEN_ITEM = "anchor.token";
 const INTERVAL_MS = 2000;
 const TIMEOUT_MS = 5000;
+const PASSWORD_LOGIN = /^(plain_)?login_/; // All logins of a user share this token.
+const STILL_VALID = "This tab has forgotten your login, but a copy of its token would work for " +
+  "up to two days. To revoke it, change the password.";
 
 /** The state that the frame shows. It calls `onChange` after every check. */
 export class Session {
@@ -29,6 +32,7 @@ export class Session {
   #onChange;
   #checks;
   #isChecking = false;
+  #isPasswordLogin = false;
 
   constructor(onChange) {
     this.#onChange = onChange;
@@ -57,7 +61,7 @@ export class Session {
   }
 
   /** Forget the token, and everything that it gave access to. */
-  logOut(reason = "") {
+  logOut(reason = this.#isPasswordLogin ? STILL_VALID : "") {
     this.#switchUser("", null, reason);
   }
 
@@ -72,6 +76,7 @@ export class Session {
     setToken(token);
     writeItem("sessionStorage", TOKEN_ITEM, token);
     this.hasToken = token !== "";
+    this.#isPasswordLogin = PASSWORD_LOGIN.test(token);
   }
 
   async #check(signal) {

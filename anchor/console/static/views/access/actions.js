@@ -3,16 +3,19 @@
 // The API creates a user that a change names, so each change first checks that it still exists.
 
 import { checkbox, field, input } from "../../components/controls.js";
-import { InputError, confirm, dialog } from "../../components/dialog.js";
+import { InputError, dialog } from "../../components/dialog.js";
 import { command, notice } from "../../components/display.js";
 import { toast } from "../../components/toast.js";
+import { writeDialog } from "../../components/write-dialog.js";
 import { getJson, request, requestJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { permissionsEditor } from "./editor.js";
-import { NO_PERMISSIONS, difference, phrasesOf } from "./grants.js";
+import { confirmEffect, planOf } from "./effect.js";
+import { NO_PERMISSIONS } from "./grants.js";
 
 const USER_NAME = /^[\p{L}\p{N}_]/u; // The node checks the rest. This keeps ".." out of a path.
+const LIFETIME = /^([\d.]+[a-z]+)+$/; // The node would take a bare number as seconds.
 
 /** A proxy may decode or merge the slashes in a path, so a name with one goes into the query. */
 function userPath(name, rest = "") {
@@ -34,71 +37,71 @@ export class Actions {
     const nameInput = input({ autofocus: true });
     const editor = permissionsEditor(NO_PERMISSIONS);
     const withToken = checkbox("Create a token for this user", { checked: true });
-    let name;
-    let created;
-    const action = async () => {
+    let name, grant, created;
+    const prepare = async (unlessCancelled) => {
       name = nameInput.value.trim();
       if (!USER_NAME.test(name)) throw new InputError("a name starts with a letter, a digit or _");
-      const grant = editor.value();
-      const { users } = await this.#get("/users");
-      if (users.some((user) => user.name === name)) {
+      grant = editor.value();
+      if (await unlessCancelled(findUser(name))) {
         throw new InputError(`the user ${name} already exists; choose another name`);
       }
-      if (withToken.control.checked) created = await this.#post(userPath(name, "/tokens"), grant);
-      else await this.#post(userPath(name), { grant });
+      return !grant.admin || confirmEffect(name, planOf(NO_PERMISSIONS, grant).effect);
+    };
+    const write = async () => {
+      if (withToken.control.checked) created = await post(userPath(name, "/tokens"), grant);
+      else await post(userPath(name), { grant });
+    };
+    const wasMade = async () => {
+      const user = await findUser(name);
+      created = user?.tokens[0];
+      return Boolean(user);
     };
     const hint = "A client certificate with this name also logs in as this user.";
     const body = h(".access-form", field("Name", nameInput, hint), editor.element, withToken);
-    if (!(await dialog({ title: "New user", body, confirmLabel: "Create user", action }))) return;
+    const form = { title: "New user", body, confirmLabel: "Create user" };
+    if (!(await writeDialog({ ...form, prepare, write, wasMade }))) return;
     this.#ctx.setParams({ user: name });
     this.#refresh();
-    if (created) showToken(created);
+    if (created) showToken(name, created);
     else toast(`Created ${name}.`);
   }
 
   /** Grant and revoke permissions in one step, keeping what others have changed meanwhile. */
   async editPermissions(user) {
     const editor = permissionsEditor(user);
-    const action = async () => {
-      const wanted = editor.value();
-      const [grant, removed] = [difference(wanted, user), difference(user, wanted)];
-      if (!(await this.#confirmChange(user, grant, removed))) return false;
-      const current = await this.#get(userPath(user.name));
-      const revoke = difference(removed, difference(removed, current)); // what it still has
-      return this.#post(userPath(user.name), { grant, revoke });
+    let wanted, plan;
+    const prepare = async (unlessCancelled) => {
+      wanted = editor.value();
+      plan = await unlessCancelled(planChange(user, wanted));
+      if (isEmpty(plan.effect)) return true;
+      const isSelf = user.name === this.#ctx.user.name;
+      if (!(await confirmEffect(user.name, plan.effect, isSelf))) return false;
+      const latest = await unlessCancelled(planChange(user, wanted));
+      if (JSON.stringify(latest) === JSON.stringify(plan)) return true;
+      throw new InputError(`the access of ${user.name} has just changed; save again to review it`);
+    };
+    const write = () => post(userPath(user.name), plan.request);
+    const wasMade = async () => {
+      const { grant, revoke } = (await planChange(user, wanted)).request;
+      return isEmpty(grant) && isEmpty(revoke);
     };
     const [title, body] = [`Permissions of ${user.name}`, h(".access-form", editor.element)];
-    if (await dialog({ title, body, confirmLabel: "Save", action })) this.#done("Saved.");
-  }
-
-  async #confirmChange({ name }, granted, revoked) {
-    const lost = phrasesOf(revoked);
-    if (!lost.length && !granted.admin) return true;
-    const isOwnAccess = revoked.admin && name === this.#ctx.user.name;
-    const body = [
-      granted.admin && h("p", `${name} will be able to do everything, and to remove other users.`),
-      lost.length > 0 && [
-        h("p", `${name} loses these permissions at once. Watches that need them end.`),
-        h("ul.access-losses", lost.map((phrase) => h("li", phrase))),
-      ],
-      isOwnAccess && notice("warn", "This is your own user. You will lose access to this view."),
-    ];
-    const [title, confirmLabel] = granted.admin
-      ? [`Make ${name} an administrator?`, "Make administrator"]
-      : ["Revoke permissions?", "Revoke"];
-    return confirm({ title, body, confirmLabel });
+    const form = { title, body, confirmLabel: "Save" };
+    if (await writeDialog({ ...form, prepare, write, wasMade })) this.#done("Saved.");
   }
 
   /** Create a further token, and show it once. */
   async createToken({ name }) {
     const [label, ttl] = [input({ autofocus: true }), input({ placeholder: "never" })];
-    let created;
-    const action = async () => {
-      await this.#get(userPath(name));
-      created = await this.#post(userPath(name, "/tokens"), {
-        label: label.value.trim() || undefined,
-        ttl: ttl.value.replaceAll(" ", "") || undefined,
-      });
+    let json, known, created;
+    const prepare = async (unlessCancelled) => {
+      json = { label: label.value.trim() || undefined, ttl: parseLifetime(ttl.value) };
+      known = (await unlessCancelled(getJson(userPath(name)))).tokens.map(({ id }) => id);
+    };
+    const write = async () => (created = await post(userPath(name, "/tokens"), json));
+    const wasMade = async () => {
+      created = (await findUser(name))?.tokens.find(({ id }) => !known.includes(id));
+      return Boolean(created);
     };
     const title = `New token for ${name}`;
     const body = h(
@@ -107,9 +110,10 @@ export class Actions {
       field("Label", label, "What the token is for."),
       field("Expires after", ttl, "Such as 12h or 30d."),
     );
-    if (!(await dialog({ title, body, confirmLabel: "Create token", action }))) return;
+    const form = { title, body, confirmLabel: "Create token" };
+    if (!(await writeDialog({ ...form, prepare, write, wasMade }))) return;
     this.#refresh();
-    showToken(created);
+    showToken(name, created);
   }
 
   /** Revoke a token, which may be the one that this tab uses. */
@@ -118,9 +122,9 @@ export class Actions {
       h("p", `Clients that use this token of ${name} lose access at once. This cannot be undone.`),
       isInUse && notice("warn", "You are logged in with this token, and will be logged out."),
     ];
-    const action = () => this.#delete(`/tokens/${id}`);
-    const title = `Revoke the token ${id}?`;
-    if (await confirm({ title, body, confirmLabel: "Revoke", action })) this.#done("Revoked.");
+    const wasMade = async () => !(await findUser(name))?.tokens.some((token) => token.id === id);
+    const question = { title: `Revoke the token ${id}?`, body, confirmLabel: "Revoke", wasMade };
+    if (await askToDelete(`/tokens/${id}`, question)) this.#done("Revoked.");
   }
 
   /** Delete a user with its tokens. */
@@ -133,9 +137,9 @@ export class Actions {
       h("p", "The user's keys remain, except those that expire with its sessions."),
       name === this.#ctx.user.name && notice("warn", "This is you. You will be logged out."),
     ];
-    const action = () => this.#delete(userPath(name));
-    const title = `Delete ${name}?`;
-    if (!(await confirm({ title, body, confirmLabel: "Delete", action }))) return;
+    const wasMade = async () => !(await findUser(name));
+    const question = { title: `Delete ${name}?`, body, confirmLabel: "Delete", wasMade };
+    if (!(await askToDelete(userPath(name), question))) return;
     this.#ctx.setParams({ user: "" }, { replace: true });
     this.#done(`Deleted ${name}.`);
   }
@@ -143,30 +147,55 @@ export class Actions {
   /** Accept new tokens of an issuer's removed user again. */
   async unblock(name) {
     const body = h("p", `${name} can then log in again, with the permissions of their groups.`);
-    const action = () => this.#delete(userPath(name, "/block"));
-    const title = `Unblock ${name}?`;
-    if (await confirm({ title, body, confirmLabel: "Unblock", action })) this.#done("Unblocked.");
+    const wasMade = async () => !(await getJson("/users")).blocked.includes(name);
+    const question = { title: `Unblock ${name}?`, body, confirmLabel: "Unblock", wasMade };
+    if (await askToDelete(userPath(name, "/block"), question)) this.#done("Unblocked.");
   }
 
   #done(message) {
     toast(message);
     this.#refresh();
   }
-
-  #get(path) {
-    return getJson(path, { signal: this.#ctx.signal });
-  }
-
-  #post(path, json) {
-    return requestJson("POST", path, { json, signal: this.#ctx.signal });
-  }
-
-  #delete(path) {
-    return request("DELETE", path, { signal: this.#ctx.signal });
-  }
 }
 
-function showToken({ user, id, token }) {
+async function findUser(name) {
+  return (await getJson("/users")).users.find((user) => user.name === name);
+}
+
+function post(path, json) {
+  return requestJson("POST", path, { json });
+}
+
+function askToDelete(path, question) {
+  return writeDialog({ ...question, danger: true, write: () => request("DELETE", path) });
+}
+
+async function planChange(shown, wanted) {
+  const { users, roles } = await getJson("/users");
+  const current = users.find(({ name }) => name === shown.name);
+  if (!current) throw new InputError(`there is no user ${shown.name} any more`);
+  return planOf(shown, wanted, current, roles);
+}
+
+/** Return whether an object has only empty lists. */
+function isEmpty(fields) {
+  return Object.values(fields).flat().length === 0;
+}
+
+function parseLifetime(text) {
+  const lifetime = text.replaceAll(" ", "");
+  if (/^(never)?$/i.test(lifetime)) return undefined;
+  if (LIFETIME.test(lifetime)) return lifetime;
+  throw new InputError(`“${text}” needs a number and a unit, such as 12h or 30d`);
+}
+
+function showToken(user, { id, token }) {
+  if (!token) {
+    const body = `${user} now has the token ${id}, but the response with its secret was lost. ` +
+      "Revoke that token, and create a new one.";
+    dialog({ title: "The token cannot be shown", body });
+    return;
+  }
   const warning = "Copy the token now. It cannot be shown again, because only its hash is stored.";
   const body = [
     notice("warn", warning),

@@ -80,12 +80,12 @@ function tokensCard(user, tokenId, actions) {
       "aria-label": `Revoke ${id}`,
       onclick: () => actions.revokeToken(user, id, id === tokenId),
     });
-  const name = ({ id }) => h(".row", h("code", id), id === tokenId && badge("this login", "info"));
+  const name = ({ id, label }) =>
+    h(".row", h("code", id), label, id === tokenId && badge("this login", "info"));
   const age = ({ created }) => (created ? timestamp(1000 * created, formatAgo) : "unknown");
   const columns = [
-    { label: "ID", cell: name },
-    { label: "Label", cell: ({ label }) => h("span.wrap", label ?? ""), grow: true },
-    { label: "Created", cell: age },
+    { label: "ID and label", cell: name, grow: true },
+    { label: "Created", cell: age, optional: true },
     { label: "Expires", cell: expiry },
     { label: "Actions", cell: revoke, hideLabel: true },
   ];
@@ -94,8 +94,9 @@ function tokensCard(user, tokenId, actions) {
     title: "No tokens",
     text: "This user can log in only with an issuer's token, a certificate or an etcd password.",
   });
+  const subtitle = "Logins with a password are not listed";
   return card(
-    { title: "Tokens", actions: create, flush: true },
+    { title: "Tokens", subtitle, actions: create, flush: true },
     table({ label: "Tokens", columns, rows: user.tokens, key: ({ id }) => id, empty }),
   );
 }

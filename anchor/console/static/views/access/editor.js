@@ -4,12 +4,14 @@ import { button, checkbox, input } from "../../components/controls.js";
 import { InputError } from "../../components/dialog.js";
 import { h } from "../../lib/dom.js";
 import { parseSpelling, spell } from "../../lib/keys.js";
-import { FLAGS, grantsOf, rulesOf } from "./grants.js";
+import { FLAGS, NO_PERMISSIONS, grantsOf, rulesOf } from "./grants.js";
 
 // "All keys" is a kind of its own, so that an empty field never grants everything.
 const KINDS = { prefix: "Prefix", key: "Key", all: "All keys" };
 const PLACEHOLDERS = { prefix: "app/", key: "app/config", all: "" };
 const NEW_RULE = { name: "", isPrefix: true, read: true, isNew: true };
+const STRAY_SPACE = /(^|\/)\s|\s(\/|$)/;
+const HINT = "Write does not include Read. The console, locks and conditional writes need both.";
 
 /**
  * Return the form's `element`, and a function `value` that returns its permissions in the format
@@ -32,9 +34,9 @@ export function permissionsEditor(permissions) {
 
   const onclick = () => addRule(NEW_RULE).querySelector("input").focus();
   const add = button("Add a rule", { icon: "plus", small: true, onclick });
-  const rules = rulesOf(permissions);
-  (rules.length ? rules : [NEW_RULE]).forEach(addRule);
-  const keys = h("fieldset.access-group", h("legend.field-label", "Keys"), list, add);
+  (permissions === NO_PERMISSIONS ? [NEW_RULE] : rulesOf(permissions)).forEach(addRule);
+  const hint = h("p.field-hint", HINT);
+  const keys = h("fieldset.access-group", h("legend.field-label", "Keys"), list, add, hint);
 
   const flags = Object.entries(FLAGS).map(([name, { label, hint }]) => {
     const control = checkbox(label, { name, checked: Boolean(permissions[name]) });
@@ -75,12 +77,18 @@ function ruleEditor(rule, onRemove) {
     throw new InputError(message);
   }
 
-  /** Return the rule, or null for a blank row. */
+  /** Return the rule, or null for a blank row of an administrator, which cannot be edited. */
   function read() {
     const text = name.value;
-    if (!text && kind.value !== "all") return null;
-    if (text.endsWith("*") && text !== original) {
+    if (!text && kind.value !== "all") {
+      if (name.matches(":disabled")) return null;
+      reject(name, `a rule has no ${kind.value}: enter one, choose All keys, or remove the rule`);
+    }
+    if (text.includes("*") && text !== original) {
       reject(name, `there are no wildcards: remove the * from ${text}, or write a real * as \\x2a`);
+    }
+    if (STRAY_SPACE.test(text) && text !== original) {
+      reject(name, `remove the stray space from “${text}”, or write a real space as \\x20`);
     }
     const modes = { read: reads.control.checked, write: writes.control.checked };
     if (!modes.read && !modes.write) {

@@ -19,9 +19,9 @@ export const FLAGS = {
 };
 
 /** The permissions of a new user. */
-export const NO_PERMISSIONS = { read: [], write: [] };
+export const NO_PERMISSIONS = { read: [], write: [], roles: [] };
 
-const MODES = ["read", "write"];
+export const MODES = ["read", "write"];
 
 /** Return the rules of a user's permissions, ordered by key. */
 export function rulesOf(permissions) {
@@ -56,15 +56,8 @@ export function difference(left, right) {
 
 /** Return a rule's keys as the command line shows them: `app/*` for the prefix `app/`. */
 export function scopeOf({ name, isPrefix }) {
-  return isPrefix && !name ? "all keys" : spell(name) + (isPrefix ? "*" : "");
-}
-
-/** Return one phrase for each rule and each flag, such as "Read and write app/*". */
-export function phrasesOf(permissions) {
-  const verb = ({ read, write }) => (read && write ? "Read and write" : read ? "Read" : "Write");
-  const flags = Object.entries(FLAGS).filter(([flag]) => permissions[flag]);
-  const rules = rulesOf(permissions).map((rule) => `${verb(rule)} ${scopeOf(rule)}`);
-  return [...flags.map(([, { label }]) => label), ...rules];
+  if (isPrefix && !name) return "all keys";
+  return spell(name).replaceAll("*", "\\x2a") + (isPrefix ? "*" : "");
 }
 
 /** Return one line that sums up what a user may do. */

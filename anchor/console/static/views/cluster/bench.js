@@ -8,6 +8,7 @@ import { h, patch } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatMs, plural, sentence } from "../../lib/format.js";
 
 const OWN_PREFIX = "anchor-bench-"; // The node appends a random part.
+const NO_RESULT = " How far the test got is unknown. Any keys that it has left will expire.";
 
 /** Add the button to the view's actions, and return the element that shows the test. */
 export function loadTest({ user, actions, signal }) {
@@ -28,15 +29,17 @@ export function loadTest({ user, actions, signal }) {
     if (running) return;
     const test = (running = new AbortController());
     const options = { signal: AbortSignal.any([signal, test.signal]) };
+    let isWanted = false;
     try {
       const prefix = mayUseTopLevel ? "" : await askForPrefix(options);
-      const isWanted = prefix !== null && (await isConfirmed(prefix, options));
+      isWanted = prefix !== null && (await isConfirmed(prefix, options));
       const result = isWanted && (await run(prefix, options, show));
       running = null;
       if (result) show(outcome(result));
     } catch (error) {
       running = null;
-      if (error instanceof ApiError) show(notice("bad", sentence(error.message)));
+      const doubt = isWanted && error.effect === "unknown" && NO_RESULT;
+      if (error instanceof ApiError) show(notice("bad", sentence(error.message), doubt));
       else if (!isAbort(error)) throw error;
     }
   }
@@ -57,9 +60,9 @@ async function askForPrefix(options) {
   const prefix = input({ class: "mono", autofocus: true });
   const hint = "You must be allowed to write there. An application that reads this prefix would " +
     "receive the test's keys.";
-  const action = () => {
+  const action = (unlessCancelled) => {
     if (!prefix.value) throw new InputError("enter a prefix that no application reads");
-    return requestPlan(prefix.value, options);
+    return unlessCancelled(requestPlan(prefix.value, options));
   };
   const [title, body] = ["Where may the load test write?", field("Prefix", prefix, hint)];
   return (await dialog({ title, body, confirmLabel: "Continue", action })) ? prefix.value : null;

@@ -1,12 +1,13 @@
 // The dialog that breaks a lock, or removes a waiter from its queue.
 
-import { confirm, InputError } from "../../components/dialog.js";
+import { InputError } from "../../components/dialog.js";
 import { toast } from "../../components/toast.js";
-import { explainFailure, messageField } from "../../components/writing.js";
+import { writeDialog } from "../../components/write-dialog.js";
+import { messageField } from "../../components/writing.js";
 import { h } from "../../lib/dom.js";
 import { nothingWas } from "../../lib/effects.js";
 import { spell } from "../../lib/keys.js";
-import { removeEntry } from "./requests.js";
+import { isQueued, removeEntry } from "./requests.js";
 
 const BREAK = {
   title: "Break this lock?",
@@ -26,22 +27,20 @@ const REMOVE = {
 };
 
 /** Ask for confirmation and delete the entry's key. Resolve to whether that was done. */
-export function askToRemove(lock, entry, client) {
+export async function askToRemove(lock, entry, client) {
   const { title, confirmLabel, verb, effect, done } = entry.position ? REMOVE : BREAK;
   const message = messageField();
   const body = [
     h("p", h("strong", client), ` ${verb} `, h("code", spell(lock.name)), "."),
-    h("p", effect),
+    h("p", `${effect} This cannot be undone.`),
     message.element,
   ];
-  async function action() {
-    const isRemoved = await removeEntry(entry, message.read()).catch((error) => {
-      throw explainFailure(error);
-    });
-    if (!isRemoved) {
-      throw new InputError(`This client has left the queue, so ${nothingWas("changed")}.`);
-    }
-    toast(done);
+  async function write() {
+    if (await removeEntry(entry, message.read())) return;
+    throw new InputError(`This client has left the queue, so ${nothingWas("changed")}.`);
   }
-  return confirm({ title, confirmLabel, body, action });
+  const wasMade = async () => !(await isQueued(entry));
+  const isRemoved = await writeDialog({ title, confirmLabel, body, danger: true, write, wasMade });
+  if (isRemoved) toast(done);
+  return isRemoved;
 }

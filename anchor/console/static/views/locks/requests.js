@@ -76,12 +76,18 @@ export async function describeSessions(numbers, known, signal) {
   return described;
 }
 
+/** Return whether an entry is still in its queue. */
+export async function isQueued(entry) {
+  return (await requestJson("POST", "/txn", { json: { if: [sameEntry(entry)] } })).succeeded;
+}
+
+function sameEntry({ key, token }) {
+  return { ...keyFields("key", key), create_revision: token };
+}
+
 /** Delete an entry's key unless it was created anew. Return whether it was deleted. */
-export async function removeEntry({ key, token }, message) {
-  const json = {
-    if: [{ ...keyFields("key", key), create_revision: token }],
-    then: [keyFields("delete", key)],
-  };
+export async function removeEntry(entry, message) {
+  const json = { if: [sameEntry(entry)], then: [keyFields("delete", entry.key)] };
   const headers = { "X-Message": percentEncode(message) };
   return (await requestJson("POST", "/txn", { json, headers })).succeeded;
 }
