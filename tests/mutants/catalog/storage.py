@@ -151,6 +151,14 @@ STORAGE = (
         Tested(_CURRENT + "test_a_write_to_a_new_log_is_not_looked_for_in_the_old_padding"),
     ),
     Mutant(
+        "padded-older-log-stays",
+        "after a kill, an earlier release takes an older log's padding for a torn write",
+        "storage/rocksdb_files/current_log.py",
+        "if self._newest() != self._path:",
+        "if False:",
+        Tested(_CURRENT + "test_the_log_may_be_switched_just_before_it_is_padded"),
+    ),
+    Mutant(
         "record-ends-at-its-first-fragment",
         "the rest of a record is taken for a write that has gone to a new log",
         "storage/rocksdb_files/current_log.py",

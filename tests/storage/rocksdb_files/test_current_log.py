@@ -128,9 +128,9 @@ def test_the_log_may_be_switched_just_before_it_is_padded(node, monkeypatch):
     node.entries.append(append(node.directory, 100))
     assert old.stat().st_size - records_end(old) == PADDING_BYTES
     assert not node.write(100)
-    node.directory.log.sync()
-    assert old in live_logs(old.parent, read_manifest(current_manifest(old.parent)))
     node.assert_survives_a_kill()
+    node.directory.log.sync()
+    assert old not in live_logs(old.parent, read_manifest(current_manifest(old.parent)))
 
 
 @pytest.mark.parametrize("free_bytes", [0, 5, PAGE_BYTES + 1000])
