@@ -144,6 +144,7 @@ def _settings(issuer: Issuer) -> set[str]:
     return {
         f"URL {issuer.url}",
         f"name claim {issuer.name_claim}",
+        f"groups claim {issuer.groups_claim}",
         *(f"audience {each}" for each in issuer.audiences),
         *(f"key {key_id} ({digest(key)})" for key_id, key in keys),
         *([f"CA {digest(issuer.ca)}"] if issuer.ca else []),
