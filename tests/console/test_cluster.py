@@ -125,6 +125,7 @@ def test_a_node_that_hangs_is_reported_too(tabs, cluster):
     node.pause()
     try:
         expect(page.get_by_role("alert")).to_contain_text(f"{node.node_id} is not responding")
+        assert "Unknown" in health(page).inner_text()  # no later than the banner
     finally:
         node.resume()
         cluster.wait_until_healthy()

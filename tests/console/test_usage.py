@@ -44,6 +44,22 @@ def rows(page, table):
     return page.get_by_role("table", name=table).locator("tbody tr")
 
 
+@pytest.mark.parametrize(
+    ("tab", "path", "title"), [("", "du", "Contents"), ("load", "top", "Keys")]
+)
+def test_old_figures_are_not_shown_for_another_prefix(tabs, node, tab, path, title):
+    page = tabs.open(node, f"usage?tab={tab}&prefix=/usage/pods/")
+    figures = page.get_by_role("region", name=title, exact=True)
+    expect(figures).to_be_visible()
+    page.route(f"**/{path}?*", lambda route: route.abort())
+    page.get_by_role("link", name="/usage/", exact=True).first.click()
+    expect(page.get_by_text("This could not be loaded")).to_be_visible()
+    expect(figures).to_have_count(0)
+    page.unroute_all()
+    expect(figures).to_be_visible()
+    expect(page.get_by_text("Total throughput of all keys")).to_have_count(int(tab == "load"))
+
+
 def test_the_treemap_and_the_tables_show_what_takes_the_space(tabs, node):
     page = tabs.open(node, "usage?prefix=/usage/")
     expect(page.get_by_role("heading", name="97.7 KiB in 6 keys")).to_be_visible()

@@ -121,7 +121,9 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     assert (value_of(node, "race/k"), ends_of(node, "race/k")) == (b"mine", {"ttl_seconds": 3600})
 
     press(page, "New key")
-    page.keyboard.type("k")
+    press(page, "Create")
+    expect(page.get_by_role("alert")).to_contain_text("Type one after race/")
+    page.get_by_role("dialog").get_by_label("Key", exact=True).fill("race/k")
     press(page, "Create")
     expect(page.get_by_role("alert")).to_contain_text("already exists")
     press(page, "Cancel")

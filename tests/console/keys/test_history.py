@@ -21,7 +21,7 @@ from tests.console.keys.store import (
     transact,
     value_of,
 )
-from tests.console.tabs import MARKUP, PHONE, assert_fits
+from tests.console.tabs import MARKUP, PHONE, assert_fits, origin
 
 
 @pytest.fixture
@@ -150,9 +150,10 @@ def test_undo_never_overwrites_a_later_change(tabs, node):
     later = delete(node, "clash/b")
     press(dialog, "Change 2 keys")
     expect(dialog.get_by_role("listitem")).to_contain_text(f"clash/bdeleted at revision {later}")
-    expect(dialog.get_by_role("button")).to_have_text(["Close"])
+    press(dialog, "Change 1 key")
+    expect(dialog.get_by_label("Undo only the other keys")).to_be_focused()
     assert value_of(node, "clash/a") == b"w"
-    submit(page, "Close")
+    submit(page, "Cancel")
 
     def write_first(route):
         put(node, "clash/a", "at the last moment")
@@ -165,6 +166,39 @@ def test_undo_never_overwrites_a_later_change(tabs, node):
     press(dialog, "Change 1 key")
     expect(dialog.get_by_role("listitem")).to_contain_text("clash/awritten at")
     assert value_of(node, "clash/a") == b"at the last moment"
+
+
+def test_a_search_says_how_far_back_it_has_got(tabs, node):
+    wanted = put(node, "far/k", message="needle")
+    *_, last = (put(node, "far/k") for _ in range(35))
+    page = tabs.blank(node)
+    page.route(
+        re.compile(r"/history\?.*limit=1000"),
+        lambda route: route.continue_(url=route.request.url.replace("limit=1000", "limit=1")),
+    )
+    page.goto(f"{origin(node)}/ui/#/history?prefix=far/&text=needle")
+    expect(page.get_by_text(f"No match after revision {last - 29}")).to_be_visible()
+    press(page, "Search older changes")
+    expect(page.locator(".history-number")).to_have_text([f"#{wanted}"])
+
+
+@pytest.mark.parametrize("path", ["history", "revision"])
+def test_the_view_recovers_from_a_failed_first_load(tabs, node, path):
+    revision = put(node, "recover/k")
+    page = tabs.blank(node)
+    page.route(re.compile(rf"\d/{path}(\?|$)"), lambda route: route.abort())
+    page.goto(f"{origin(node)}/ui/#/history?revision={revision}")
+    expect(page.locator(".history-timeline")).to_contain_text("This could not be loaded")
+    page.unroute_all()
+    expect(page.locator(".history-entry").first).to_contain_text("recover/k")
+    expect(page.locator(".history-change")).to_contain_text("recover/k")
+
+
+def test_a_future_revision_is_named_as_it_was_given(tabs, node):
+    revision = put(node, "future/k")
+    page = tabs.open(node, "history?revision=999999")
+    expect(page.get_by_text("Revision 999999 does not exist yet")).to_be_visible()
+    expect(page.get_by_text(f"to {revision} ")).to_be_visible()
 
 
 def test_expiring_keys_can_be_hidden(tabs, cluster):

@@ -29,10 +29,11 @@ export function loadingState(text = "Loading…") {
  * Keep `container` filled with `render(await load(signal))`, reloading every `intervalMs`.
  *
  * It shows the loading and error states. After a temporary failure the last data stays, marked as
- * out of date. `refresh()` loads again at once, and `redraw()` renders the last data again.
+ * out of date, unless `subject()`, such as the chosen prefix, has changed since it was loaded.
+ * `refresh()` loads again at once, and `redraw()` renders the last data again.
  */
-export function live(container, { load, render, intervalMs = Infinity, signal }) {
-  let data;
+export function live(container, { load, render, subject, intervalMs = Infinity, signal }) {
+  let data, loadedSubject;
   let failure = null;
   const redraw = () => {
     if (data === undefined) {
@@ -48,12 +49,13 @@ export function live(container, { load, render, intervalMs = Infinity, signal })
   const task = async (roundSignal) => {
     const loaded = await load(roundSignal);
     roundSignal.throwIfAborted();
-    [data, failure] = [loaded, null];
+    [data, loadedSubject, failure] = [loaded, subject?.(), null];
     redraw();
   };
   const onError = (error) => {
     failure = error;
-    if (error.status >= 400 && error.status < 500) data = undefined;
+    const isRejected = error.status >= 400 && error.status < 500;
+    if (isRejected || subject?.() !== loadedSubject) data = undefined;
     if (data === undefined) container.classList.remove("stale");
     redraw();
   };

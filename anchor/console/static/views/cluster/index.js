@@ -13,6 +13,7 @@ import { membersCard } from "./members.js";
 import { Samples } from "./samples.js";
 
 const INTERVAL_MS = 500; // shorter than an election, so that one is seen
+const LATE_MS = 2500; // by default, the node waits 1 s for the other members
 const TIMEOUT_MS = 10_000;
 const samples = new Samples(); // outlives the view, so the charts keep their past
 
@@ -34,13 +35,15 @@ export function mount(root, context) {
     }
     patch(health, healthCard(cluster, samples.last, failure, checks.problems()));
     details.hidden = false;
-    members.classList.toggle("stale", Boolean(failure));
+    details.classList.toggle("stale", Boolean(failure));
     patch(members, membersCard(cluster, samples.last));
     charts.draw();
   };
   const update = async (roundSignal) => {
     const previous = cluster;
-    cluster = await getJson("/cluster", { signal: roundSignal, timeoutMs: TIMEOUT_MS });
+    const late = cluster && setTimeout(() => draw(new Error("the response is late")), LATE_MS);
+    cluster = await getJson("/cluster", { signal: roundSignal, timeoutMs: TIMEOUT_MS })
+      .finally(() => clearTimeout(late));
     samples.add(cluster, Date.now());
     if (previous && previous.summary !== cluster.summary) checks.refresh();
     draw(null);

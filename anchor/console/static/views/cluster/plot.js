@@ -5,6 +5,7 @@ import { formatTime } from "../../lib/format.js";
 import { MAX_GAP_MS } from "./samples.js";
 
 const SIZE = 1000;
+const LABEL_ROWS = 5; // so that the labels of close elections do not overlap
 
 /**
  * Return the parts of a chart.
@@ -80,8 +81,8 @@ function outages(samples, x) {
 function leaderChanges(samples, x) {
   const led = samples.filter((sample) => sample.leader);
   const changes = led.filter((sample, index) => index && sample.leader !== led[index - 1].leader);
-  return changes.map(({ time, leader }) => {
-    const style = { left: `${(100 * x(time)) / SIZE}%` };
+  return changes.map(({ time, leader }, index) => {
+    const style = { left: `${(100 * x(time)) / SIZE}%`, "--row": index % LABEL_ROWS };
     const props = { style, class: x(time) < SIZE / 3 && "early" };
     return h(".plot-marker", props, h("span", `${leader} leads`));
   });

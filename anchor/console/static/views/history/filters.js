@@ -54,7 +54,7 @@ export function filterBar(onChange) {
   const [name, exact, hide] = [search, toggle, hiding].map((each) => each.querySelector("input"));
   const text = labelled("Author or message", { oninput });
   const until = labelled("Until", {
-    placeholder: "Until: 10m, a date or a revision",
+    placeholder: "Until: 10m, date, revision",
     onchange: report,
   });
   const type = h("select.input", { "aria-label": "Type of change", onchange: report },

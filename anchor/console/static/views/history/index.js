@@ -28,7 +28,7 @@ export function mount(root, context) {
   function show() {
     const { params } = context;
     const filter = parseFilter(params);
-    const revision = /^\d+$/.test(params.get("revision")) ? Number(params.get("revision")) : null;
+    const revision = Number(params.get("revision")?.match(/^\d+$/)) || null;
     const navigate = (changes) => {
       go(changes);
       filters.show(context.params);

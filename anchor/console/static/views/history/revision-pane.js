@@ -24,6 +24,8 @@ export function showRevision(container, revision, filter, { user, navigate, onUn
 
   async function load() {
     if (query.after === null) return;
+    // The query starts one revision earlier, so its error would name that one.
+    if (!first) await getJson("/revision", { query: { at: revision }, signal });
     let page;
     do {
       page = await getJson("/history", { query, signal });

@@ -7,7 +7,7 @@ import { recordDetector } from "./rollout-records.js";
 export const PAGE_REVISIONS = 100;
 const PAGE_CHANGES = 200;
 const FILTERED_PAGE_CHANGES = 1000; // the node does not filter by author, message or type
-const MAX_PAGES = 10; // that have changes
+const [MAX_PAGES, MAX_SEARCH_PAGES] = [10, 30]; // that have changes
 const SAMPLE_KEYS = 2;
 
 /**
@@ -25,13 +25,14 @@ const SAMPLE_KEYS = 2;
  */
 export async function readRevisions(filter, since, signal) {
   const isFiltered = filter.text || filter.type || filter.hidesExpiring;
+  const maxPages = filter.text ? MAX_SEARCH_PAGES : MAX_PAGES;
   const isRecord = recordDetector(signal);
   const expiring = filter.hidesExpiring ? false : null;
   const base = { ...filter.scope, since, expiring, order: "desc", readable: true };
   const result = { revisions: [], until: null, older: null, hasHidden: false };
   let position = { until: filter.until };
   let [oldest, oldestCount] = [null, 0];
-  for (let pages = 0; pages < MAX_PAGES; ) {
+  for (let pages = 0; pages < maxPages; ) {
     const limit = isFiltered || result.hasHidden ? FILTERED_PAGE_CHANGES : PAGE_CHANGES;
     const query = { ...base, ...position, limit };
     const page = await getJson("/history", { query, signal });
@@ -56,7 +57,7 @@ export async function readRevisions(filter, since, signal) {
       if (last?.revision === oldest) last.isPartial = true;
       if (oldest - 1 <= page.since) return result;
       [position, oldestCount] = [{ until: oldest - 1 }, 0];
-    } else if (pages === MAX_PAGES && result.revisions.at(-1)?.revision === oldest) {
+    } else if (pages === maxPages && result.revisions.at(-1)?.revision === oldest) {
       result.revisions.pop(); // it may be incomplete, and the next page starts with it
     }
   }

@@ -78,7 +78,7 @@ export function showTimeline(container, filter, { user, params, navigate, signal
     const warning = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;
     const end = `${hasHidden ? "The records of rollouts are hidden." : ""} ${start}`.trim();
     patch(scroller, warning && h(".history-warning", { key: "warning" }, notice("warn", warning)),
-      items.length ? items : nothingFound(filter, next, end),
+      items.length ? items : nothingFound(filter, older, next, end),
       items.length > 0 && h("footer", { key: "end" }, next || end || "No older changes."));
   }
 
@@ -117,14 +117,16 @@ function entry({ revision, time, author, message, sample, count, isPartial }, pr
     hidden > 0 && h("span.small.muted", more));
 }
 
-function nothingFound({ name, text, type, until }, next, end) {
+function nothingFound({ name, text, type, until }, older, next, end) {
   if (!(name || text || type || until || next || end)) {
     const explanation = "Every write appears here, with its time and author, and can be undone.";
     return emptyState({ icon: "history", title: "No changes yet", text: explanation });
   }
-  const where = next ? "None of the changes that were read" : "Nothing in the retained history";
-  const explanation = `${where} matches the filters. ${end}`.trim();
-  return emptyState({ icon: "search", title: "No matching changes", text: explanation }, next);
+  const title = next ? `No match after revision ${older}` : "No matching changes";
+  const finding = next
+    ? "The older changes have not been searched yet."
+    : "Nothing in the retained history matches the filters.";
+  return emptyState({ icon: "search", title, text: `${finding} ${end}`.trim() }, next);
 }
 
 function moveFocus(event) {

@@ -1,14 +1,13 @@
-// Previews the undo of a revision, and carries it out in one conditional transaction.
+// Previews the undo of a revision, and carries it out in conditional transactions.
 
 import { checkbox } from "../../components/controls.js";
-import { dialog } from "../../components/dialog.js";
+import { closeDialogs, dialog } from "../../components/dialog.js";
 import { diffView } from "../../components/diff.js";
 import { badge, command, notice } from "../../components/display.js";
+import { transact } from "../../components/outcome.js";
 import { errorState, loadingState } from "../../components/states.js";
 import { toast } from "../../components/toast.js";
-import { explainFailure, messageField } from "../../components/writing.js";
-import { requestJson } from "../../lib/api.js";
-import { percentEncode } from "../../lib/bytes.js";
+import { messageField } from "../../components/writing.js";
 import { reloader } from "../../lib/changes.js";
 import { h } from "../../lib/dom.js";
 import { nothingWas } from "../../lib/effects.js";
@@ -16,7 +15,8 @@ import { formatTime, plural } from "../../lib/format.js";
 import { bytesOf, endpointsFlag, shellWord, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { isEncrypted } from "../../lib/values.js";
-import { MAX_KEYS, checkConflicts, planUndo, toTransaction, valueOf } from "./undo-plan.js";
+import { MAX_KEYS, checkConflicts, planUndo, valueOf } from "./undo-plan.js";
+import { toBatches, toTransaction } from "./undo-plan.js";
 
 const OPEN_DIFFS = 5;
 const MAX_NAME_BYTES = 200; // keeps the default message within its limit
@@ -29,16 +29,25 @@ export function openUndo(revision, filter, { user, signal: viewSignal, onUndo })
   const where = filter.name && ` in ${spell(filter.name.slice(0, MAX_NAME_BYTES))}`;
   const title = `Undo revision ${revision}${where}`;
   const [preview, message] = [h(".stack", loadingState("Checking the keys…")), messageField(title)];
-  let plan = null;
+  const status = h(".outcome");
+  const states = () => plan.steps.map((step) => step.state).join();
+  let [plan, previewed] = [null, null];
 
   function draw(remark) {
     const obstacle = findObstacle(plan, filter, user);
     const pending = plan.steps.filter((step) => step.state === "pending");
-    const changes = [remark, summary(pending), plainTextConsent(pending), pending.map(stepView)];
-    const parts = [obstacle ?? changes, footnotes(plan)];
+    const conflicts = conflictList(plan);
+    const changes = [
+      conflicts && checkbox("Undo only the other keys", { required: true }),
+      summary(plan, pending),
+      plainTextConsent(pending),
+      pending.map(stepView),
+    ];
+    const parts = [remark, conflicts, footnotes(plan), obstacle ?? changes];
     preview.replaceChildren(...parts.flat(2).filter(Boolean));
     submit.textContent = `Change ${plural(pending.length, "key")}`;
     setReady(!obstacle);
+    previewed = states();
   }
 
   function setReady(isReady) {
@@ -47,28 +56,36 @@ export function openUndo(revision, filter, { user, signal: viewSignal, onUndo })
     if (!isReady) submit.previousElementSibling.focus();
   }
 
-  async function undo() {
+  async function undo(unlessCancelled) {
     // A condition cannot see that a key was created and deleted again, but the history can.
-    const states = () => plan.steps.map((step) => step.state).join();
-    const previewed = states();
-    await checkConflicts(plan, signal);
-    if (states() === previewed) {
-      const headers = { "X-Message": percentEncode(message.read()) };
-      const result = await requestJson("POST", "/txn", { json: toTransaction(plan), headers })
-        .catch((error) => Promise.reject(explainFailure(error)));
-      if (result.succeeded) {
-        toast(`Changed ${plural(result.results.length, "key")} at revision ${result.revision}`);
-        onUndo();
-        return true;
+    await unlessCancelled(checkConflicts(plan, signal));
+    if (states() !== previewed) return showRest(0);
+    let [written, result] = [0, null];
+    for (const batch of toBatches(plan)) {
+      result = await transact(toTransaction(batch), message.read(), status, unlessCancelled)
+        .catch((error) => {
+          if (written) draw(notice("warn", `The undo stopped after ${plural(written, "key")}.`));
+          throw error;
+        });
+      if (!result.succeeded) {
+        await unlessCancelled(checkConflicts(plan, signal));
+        return showRest(written);
       }
-      await checkConflicts(plan, signal);
+      written += result.results.length;
+      for (const step of batch) step.state = "done";
+      onUndo();
     }
-    draw(notice("warn", `A key has changed since the preview, so ${nothingWas("written")}. ` +
-      "This is what is left to do."));
+    toast(`Changed ${plural(written, "key")} at revision ${result.revision}`);
+    return true;
+  }
+
+  function showRest(written) {
+    const effect = written ? `it stopped after ${plural(written, "key")}` : nothingWas("written");
+    draw(notice("warn", `A key has changed since the undo was previewed, so ${effect}.`));
     return false;
   }
 
-  const body = [preview, message.element];
+  const body = [preview, message.element, status];
   dialog({ title, body, confirmLabel: "Undo", danger: true, wide: true, action: undo })
     .then(() => closed.abort());
   const submit = preview.closest("form").querySelector("[type=submit]");
@@ -84,18 +101,10 @@ export function openUndo(revision, filter, { user, signal: viewSignal, onUndo })
 function findObstacle({ revision, steps, isTooLarge }, filter, user) {
   if (isTooLarge) {
     const option = filter.name && ` --prefix=${shellWord(filter.name)}`;
-    const text = `The console undoes up to ${MAX_KEYS} keys and 3 MiB, in one transaction. ` +
+    const text = `The console undoes up to ${plural(MAX_KEYS, "key")} and about 20 MiB. ` +
       "This revision is larger, so use the command line:";
     const line = `anchor.pyz undo ${revision}${option} ${endpointsFlag()}`;
     return [notice("info", text), command(line)];
-  }
-  const conflicts = steps.filter((step) => step.state === "conflict");
-  if (conflicts.length) {
-    const text = `${plural(conflicts.length, "key")} changed after this revision, and an undo ` +
-      "never overwrites a later change. To discard all later changes to a prefix, use ";
-    const revert = h("code", `anchor.pyz revert PREFIX --to ${revision - 1} ${endpointsFlag()}`);
-    const list = h("ul.history-conflicts", conflicts.map(conflictView));
-    return [notice("bad", text, revert, "."), list];
   }
   const pending = steps.filter((step) => step.state === "pending");
   if (!pending.length) return [notice("info", "There is nothing left to undo.")];
@@ -103,22 +112,36 @@ function findObstacle({ revision, steps, isTooLarge }, filter, user) {
   return denied ? [notice("bad", `You need write permission for ${spell(denied.key)}.`)] : null;
 }
 
-function conflictView({ key, later: { revision, type, time, author } }) {
+function conflictList({ revision, steps }) {
+  const changed = steps.filter((step) => step.state === "conflict");
+  const text = `${plural(changed.length, "key")} changed after this revision, and an undo never ` +
+    "overwrites a later change. To overwrite one, open its earlier value, and restore that.";
+  return changed.length > 0 && [
+    notice("bad", text),
+    h("ul.history-conflicts", changed.map((step) => conflictView(step, revision))),
+  ];
+}
+
+function conflictView({ key, before, later: { revision, type, time, author } }, undone) {
   const link = h("a", { href: href("history", { revision }) }, `revision ${revision}`);
+  const earlier = href("history", { revision: undone, key: spell(key) });
   return h("li", h("span.mono", spell(key)),
-    h("span.muted", `${VERBS[type]} at `, link, time && ` (${formatTime(time)}, by ${author})`));
+    h("span.muted", `${VERBS[type]} at `, link, time && ` (${formatTime(time)}, by ${author})`),
+    before && h("a", { href: earlier, onclick: closeDialogs }, "Earlier value"));
 }
 
 function actionOf({ before, after }) {
   return !before ? ["delete", "bad"] : after ? ["update", "info"] : ["create", "good"];
 }
 
-function summary(steps) {
+function summary(plan, steps) {
   const counts = ["create", "update", "delete"]
     .map((action) => [steps.filter((step) => actionOf(step)[0] === action).length, action])
     .filter(([count]) => count)
     .map(([count, action]) => `${count} to ${action}`);
-  return h("p", `${plural(steps.length, "key")} in one transaction: ${counts.join(", ")}. ` +
+  const batches = toBatches(plan).length;
+  const how = batches > 1 ? `${batches} transactions, one after the other` : "one transaction";
+  return h("p", `${plural(steps.length, "key")} in ${how}: ${counts.join(", ")}. ` +
     "The undo is a new change, which can be undone too.");
 }
 

@@ -6,8 +6,9 @@ import { toBytes } from "../../lib/bytes.js";
 import { bytesOf, fromBytes, fromJson, keyFields } from "../../lib/keys.js";
 import { INSTANCE_STATE, isRolloutRecord, isSchedule } from "../../lib/records.js";
 
-export const MAX_KEYS = 128;
-const MAX_BYTES = (3 << 20) - 128; // the limits of one transaction, less its encoding in the log
+export const MAX_KEYS = 1000; // each may take a request to check
+const BATCH_KEYS = 128;
+const BATCH_BYTES = (3 << 20) - 128; // the limits of one transaction, less its encoding in the log
 const STEP_BYTES = 40;
 const MAX_PAGES = 20;
 const PARALLEL_REQUESTS = 3;
@@ -22,13 +23,12 @@ const PARALLEL_REQUESTS = 3;
 /**
  * Return the `steps`, the numbers of expiring keys `skipped`, of `schedules` and of the records of
  * `rollouts` and of instances' `states`, and whether the plan `isRestricted` to the readable keys
- * or `isTooLarge` for one transaction. `scope` has `key`, `prefix` or neither.
+ * or `isTooLarge` for the console. `scope` has `key`, `prefix` or neither.
  */
 export async function planUndo(revision, scope, signal) {
   const counts = { skipped: 0, schedules: 0, rollouts: 0, states: 0 };
   const plan = { revision, steps: [], ...counts, isRestricted: false, isTooLarge: false };
   const query = { ...scope, from: revision - 1, to: revision, readable: true };
-  let bytes = 0;
   for (let pages = 0; query.after !== null; pages++) {
     if (pages === MAX_PAGES) return { ...plan, isTooLarge: true };
     const page = await getJson("/diff", { query, signal });
@@ -52,8 +52,7 @@ export async function planUndo(revision, scope, signal) {
         continue;
       }
       plan.steps.push({ key, before, after, state: "pending" });
-      bytes += 2 * key.length + (valueOf(before)?.length ?? 0) + STEP_BYTES;
-      if (plan.steps.length > MAX_KEYS || bytes > MAX_BYTES) return { ...plan, isTooLarge: true };
+      if (plan.steps.length > MAX_KEYS) return { ...plan, isTooLarge: true };
     }
   }
   await checkConflicts(plan, signal);
@@ -62,7 +61,7 @@ export async function planUndo(revision, scope, signal) {
 
 /** Set the state of each step from the changes that were made after the revision. */
 export async function checkConflicts({ revision, steps }, signal) {
-  const unchecked = [...steps];
+  const unchecked = await possiblyChanged(steps, revision, signal);
   const check = async () => {
     for (let step = unchecked.pop(); step; step = unchecked.pop()) {
       const change = await lastChange(step.key, revision, signal);
@@ -74,8 +73,24 @@ export async function checkConflicts({ revision, steps }, signal) {
   await Promise.all(Array.from({ length: PARALLEL_REQUESTS }, check));
 }
 
-/** Return the transaction that carries out a plan without conflicts, unless a key has changed. */
-export function toTransaction({ steps }) {
+/** Divide the steps that have no conflict into batches, each of which fits into a transaction. */
+export function toBatches({ steps }) {
+  const batches = [[]];
+  let bytes = 0;
+  for (const step of steps.filter((each) => each.state !== "conflict")) {
+    const size = 2 * step.key.length + (valueOf(step.before)?.length ?? 0) + STEP_BYTES;
+    if (batches.at(-1).length === BATCH_KEYS || bytes + size > BATCH_BYTES) {
+      batches.push([]);
+      bytes = 0;
+    }
+    batches.at(-1).push(step);
+    bytes += size;
+  }
+  return batches.filter((batch) => batch.some((step) => step.state === "pending"));
+}
+
+/** Return the transaction that carries out a batch, unless one of its keys has changed. */
+export function toTransaction(steps) {
   const conditions = steps.map(({ key, after, later }) => ({
     ...keyFields("key", key),
     mod_index: (later ?? after)?.mod_index ?? 0,
@@ -102,6 +117,16 @@ function isSkipped(before, after) {
 function isRestored({ before }, change) {
   if (change.type !== "put" || !before) return change.type !== "put" && !before;
   return !change.ends && change.value === before.value && change.encoding === before.encoding;
+}
+
+/** One page of the history of the keys' common prefix usually saves a request for each key. */
+async function possiblyChanged(steps, since, signal) {
+  let prefix = steps[0]?.key ?? "";
+  while (!steps.every(({ key }) => key.startsWith(prefix))) prefix = prefix.slice(0, -1);
+  const query = { prefix: bytesOf(prefix), since, readable: true };
+  const { changes, next } = await getJson("/history", { query, signal });
+  const changed = new Set(changes.map((change) => fromJson(change.key, change.key_encoding)));
+  return steps.filter(({ key }) => next !== null || changed.has(key));
 }
 
 async function lastChange(key, since, signal) {

@@ -1,28 +1,44 @@
-// The dialogs that delete a key or a prefix. They delete only what the user has seen.
+// The dialogs that delete a key or a prefix. They delete only what the user has seen, and say
+// beforehand what an undo will not restore.
 
 import { checkbox } from "../../components/controls.js";
 import { InputError, confirm, dialog } from "../../components/dialog.js";
 import { diffView } from "../../components/diff.js";
-import { command, notice } from "../../components/display.js";
+import { badge, command, notice } from "../../components/display.js";
+import { transact } from "../../components/outcome.js";
 import { toast } from "../../components/toast.js";
-import { explainFailure, messageField } from "../../components/writing.js";
-import { ApiError, isAbort } from "../../lib/api.js";
-import { h } from "../../lib/dom.js";
+import { messageField } from "../../components/writing.js";
+import { ApiError, getJson, isAbort } from "../../lib/api.js";
+import { toText } from "../../lib/bytes.js";
+import { h, patch } from "../../lib/dom.js";
 import { nothingSentence } from "../../lib/effects.js";
-import { formatCount, plural, sentence } from "../../lib/format.js";
-import { endpointsFlag, shellWord, spell } from "../../lib/keys.js";
-import { describeEnds } from "./expiry.js";
-import { deleteKey, deletePrefix, listKeys } from "./requests.js";
+import { plural, sentence } from "../../lib/format.js";
+import { endpointsFlag, keyFields, shellWord, spell } from "../../lib/keys.js";
+import { isRecord } from "../../lib/records.js";
+import { isEncrypted } from "../../lib/values.js";
+import { MAX_KEYS } from "../history/undo-plan.js";
+import { listEntries, readKey } from "./requests.js";
 
-const SHOWN_KEYS = 8;
+const MAX_PAGES = 8; // of about 1 MiB each; an undo reads more
+const KINDS = {
+  lock: ["bad", "Its client loses the lock, or its place in the queue. A command that runs under " +
+    "the lock is terminated, and an undo will not restore the key."],
+  "expiring key": ["warn", "An undo will not restore a key with a TTL or session."],
+  record: ["warn", "An undo will not restore the record of a schedule, rollout or instance."],
+  secret: ["info", "An undo restores the encrypted value."],
+};
 
 /** Ask, and then delete a key if it is still this entry. */
 export function confirmDeletion(key, entry, { wrote }) {
-  const [message, conflict] = [messageField(), h(".stack", { hidden: true })];
+  const [message, status] = [messageField(), h(".outcome")];
+  const [effects, conflict] = [h(".stack", consequences([{ ...entry, key }])), h(".stack.outcome")];
   let base = entry;
-  const action = async () => {
-    const { succeeded, current } = await deleteKey(key, base, message.read()).catch(rethrow);
+  const action = async (unlessCancelled) => {
+    const unchanged = { ...keyFields("key", key), mod_index: base.mod_index };
+    const json = { if: [unchanged], then: [keyFields("delete", key)] };
+    const { succeeded } = await transact(json, message.read(), status, unlessCancelled);
     wrote(key);
+    const current = !succeeded && await unlessCancelled(readKey(key));
     if (!current) {
       toast(succeeded ? `Deleted ${spell(key)}` : "The key was already gone.");
       return true;
@@ -32,43 +48,44 @@ export function confirmDeletion(key, entry, { wrote }) {
     const diff = diffView(base.bytes, current.bytes, ["You saw", "Stored now"]);
     const consent = checkbox("Delete the new version", { required: true });
     conflict.replaceChildren(notice("bad", explanation), diff, consent);
-    [base, conflict.hidden] = [current, false];
+    patch(effects, consequences([{ ...current, key }]));
+    base = current;
     return false;
   };
-  const consequence = entry.ends
-    ? `It expires with ${describeEnds(entry.ends)}, so an undo will not restore it.`
-    : "You can undo this in the History view, until the history is compacted.";
-  const body = [h("p.mono.keys-exact", spell(key)), h("p", consequence), conflict, message.element];
+  const body = [h("p.mono.keys-exact", spell(key)), effects, conflict, message.element, status];
   confirm({ title: "Delete this key?", body, confirmLabel: "Delete", action });
 }
 
 /** List the keys of a prefix, ask, and then delete them unless one was written meanwhile. */
 export async function confirmPrefixDeletion(prefix, { signal, wrote }) {
-  let page;
+  let listing;
   try {
-    page = await listKeys({ prefix }, signal);
+    listing = await listPrefix(prefix, signal);
   } catch (error) {
     if (error instanceof ApiError) toast(sentence(error.message), { tone: "bad" });
     else if (!isAbort(error)) throw error;
     return;
   }
-  const { items, next } = page;
-  if (next !== null) {
-    const text = `It has more than ${plural(items.length, "key")}. Use the command line:`;
+  const { entries, revision, isComplete } = listing;
+  if (!isComplete) {
+    const text = `The console deletes only what it can restore: up to ${plural(MAX_KEYS, "key")} ` +
+      `and about ${MAX_PAGES} MiB. Use this command, which prints the command to undo it:`;
     const line = `anchor.pyz del --prefix ${endpointsFlag()} -- ${shellWord(prefix)}`;
     const body = [h("p", text), command(line)];
     dialog({ title: "This prefix is too large to delete here", body });
     return;
   }
-  if (!items.length) {
+  if (!entries.length) {
     toast("This prefix has no keys.");
     return;
   }
-  const message = messageField();
-  const revision = Math.max(...items.map((item) => item.revision));
-  const action = async () => {
-    const { succeeded, results } = await deletePrefix(prefix, revision, message.read())
-      .catch(rethrow);
+  const [message, status] = [messageField(), h(".outcome")];
+  const action = async (unlessCancelled) => {
+    const json = {
+      if: [{ ...keyFields("key", prefix), prefix: true, mod_revision: { "<": revision + 1 } }],
+      then: [{ ...keyFields("delete", prefix), prefix: true }],
+    };
+    const { succeeded, results } = await transact(json, message.read(), status, unlessCancelled);
     wrote(prefix);
     if (!succeeded) {
       throw new InputError("A key in this prefix was written after this list was made. " +
@@ -76,17 +93,46 @@ export async function confirmPrefixDeletion(prefix, { signal, wrote }) {
     }
     toast(`Deleted ${plural(results[0].deleted, "key")}`);
   };
-  const hidden = items.length - SHOWN_KEYS;
-  const body = [
-    h("ul.mono.keys-exact", items.slice(0, SHOWN_KEYS).map(({ name }) => h("li", spell(name))),
-      hidden > 0 && h("li.muted", `and ${formatCount(hidden)} more`)),
-    h("p", "An undo restores the keys that have no TTL or session."),
-    message.element,
-  ];
-  const keys = plural(items.length, "key");
+  const list = h("ul.keys-exact.deleted-keys", { tabindex: 0 }, entries.map(keyItem));
+  const body = [list, consequences(entries), message.element, status];
+  const keys = plural(entries.length, "key");
   confirm({ title: `Delete ${keys} in ${spell(prefix)}?`, body, confirmLabel: "Delete", action });
 }
 
-function rethrow(error) {
-  throw explainFailure(error);
+/** The `revision` is read first, so that a write between two pages is later than it. */
+async function listPrefix(prefix, signal) {
+  const { revision } = await getJson("/revision", { signal });
+  const entries = [];
+  let after = "";
+  for (let pages = 0; after !== null && pages < MAX_PAGES && entries.length < MAX_KEYS; pages++) {
+    const page = await listEntries({ prefix, after, limit: MAX_KEYS - entries.length }, signal);
+    entries.push(...page.entries);
+    after = page.next;
+  }
+  return { entries, revision, isComplete: after === null };
+}
+
+/** Return a name in KINDS, or null for an ordinary key. A lock's key is named after its session. */
+function kindOf({ key, bytes, ends }) {
+  const lastPart = key.slice(key.lastIndexOf("/") + 1);
+  if (ends) return lastPart.padStart(16, "0") === ends.session ? "lock" : "expiring key";
+  if (isRecord(key, { value: toText(bytes) })) return "record";
+  return isEncrypted(bytes) ? "secret" : null;
+}
+
+function keyItem(entry) {
+  const kind = kindOf(entry);
+  return h("li", h("span.mono", spell(entry.key)), kind && badge(kind, KINDS[kind][0]));
+}
+
+function consequences(entries) {
+  const kinds = entries.map(kindOf);
+  const notices = Object.entries(KINDS).map(([kind, [tone, text]]) => {
+    const count = kinds.filter((each) => each === kind).length;
+    return count > 0 && notice(tone, h("strong", `${plural(count, kind)}. `), text);
+  });
+  const restorable = kinds.filter((kind) => kind === null || kind === "secret").length;
+  const what = restorable === kinds.length ? "undo this" : `restore ${plural(restorable, "key")}`;
+  const promise = `You can ${what} in the History view, until the history is compacted.`;
+  return [notices, restorable > 0 && h("p", promise)];
 }

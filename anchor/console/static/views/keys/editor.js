@@ -19,11 +19,12 @@ import { checkSyntax } from "./syntax.js";
 import { valueField } from "./value-field.js";
 
 /**
- * Edit the `entry` of a `key`. If it `isNew`, the key is only the initial text of its field.
+ * Edit the `entry` of a `key`. If it `isNew`, the key is only the initial text of its field,
+ * which must be completed if it is the selected `folder`.
  * `restored` has the `bytes` and `ends` of an older version to review, and a `message`.
  * Return a function to call with the key's later entries, and the changes that made them.
  */
-export function openEditor({ key, entry = null, isNew, restored }, { user, wrote }) {
+export function openEditor({ key, entry = null, isNew, folder, restored }, { user, wrote }) {
   const name = input({ class: "mono", value: spell(key), required: true, autofocus: true });
   const currentKey = () => (isNew ? parseSpelling(name.value) : key);
   const initial = (restored ?? entry)?.bytes ?? new Uint8Array();
@@ -67,6 +68,9 @@ export function openEditor({ key, entry = null, isNew, restored }, { user, wrote
 
   async function advance(unlessCancelled) {
     if (!review) {
+      if (folder?.endsWith("/") && currentKey() === folder) {
+        throw new InputError(`The key has no name yet. Type one after ${spell(folder)}`);
+      }
       if (isNew) {
         const { warning } = await unlessCancelled(checkSyntax({ key: currentKey(), bytes: value.read() }));
         if (!warning) return save();

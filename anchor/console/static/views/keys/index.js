@@ -112,7 +112,7 @@ export function mount(root, context) {
   const create = user.permissions.admin || user.permissions.write.length > 0 ? () => {
     const { name = "", isPrefix } = selection ?? {};
     const key = isPrefix ? name : name.slice(0, name.lastIndexOf(SEPARATOR) + 1);
-    openEditor({ key, isNew: true }, { user, wrote });
+    openEditor({ key, isNew: true, folder: key }, { user, wrote });
   } : null;
 
   function navigate() {

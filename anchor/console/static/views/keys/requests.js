@@ -82,18 +82,6 @@ export async function writeKeys(changes, message) {
   return succeeded ? { succeeded, revision } : { succeeded, current: results.map(toEntry) };
 }
 
-/** Delete a key if it is still `base`. The result is that of `writeKey`. */
-export function deleteKey(key, base, message) {
-  return ifUnchanged(key, base, keyFields("delete", key), message);
-}
-
-/** Delete a prefix unless a key in it was written after a revision. Return the result of /txn. */
-export function deletePrefix(prefix, revision, message) {
-  const unchanged = { ...keyFields("key", prefix), mod_revision: { "<": revision + 1 } };
-  const deletion = { ...keyFields("delete", prefix), prefix: true };
-  return transact({ if: [{ ...unchanged, prefix: true }], then: [deletion] }, message);
-}
-
 async function ifUnchanged(key, base, operation, message) {
   const json = { if: [isStill(key, base)], then: [operation], else: [keyFields("get", key)] };
   const { succeeded, revision, results } = await transact(json, message);

@@ -25,6 +25,7 @@ export function showLoad(root, context, signal) {
       return getJson("/top", { query: { prefix: bytesOf(prefix()) }, signal: roundSignal });
     },
     render: (top) => sections(top, order(), context.params),
+    subject: prefix,
     intervalMs: INTERVAL_MS,
     signal,
   });
@@ -58,7 +59,7 @@ function sections(top, order, params) {
   return [
     missingNotice(top.missing),
     top.restricted && restrictedNotice(),
-    top.total && totals(top),
+    top.total && totals(top, params),
     h(
       ".columns.usage-rankings",
       { key: "rankings" },
@@ -70,14 +71,15 @@ function sections(top, order, params) {
   ];
 }
 
-function totals({ total, seconds, exact, members }) {
+function totals({ total, seconds, exact, members }, params) {
   const mark = exact ? "" : "~";
   const rate = (count) => `${mark}${formatCompact(count / seconds)}/s`;
   const byteRate = (bytes) => `${mark}${formatBytes(bytes / seconds)}/s`;
   const period = `Last ${formatDuration(seconds)} on ${members.join(", ")}`;
   const subtitle = exact ? period : `${period}; ~ marks an estimate from a sample`;
+  const title = params.get("prefix") ? "Total throughput of all keys" : "Total throughput";
   return card(
-    { key: "totals", title: "Total throughput", subtitle },
+    { key: "totals", title, subtitle },
     h(
       ".stats",
       stat("Reads", rate(total.reads)),

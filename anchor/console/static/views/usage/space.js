@@ -30,7 +30,8 @@ export function showSpace(root, context, signal) {
   let showsAll = false;
   let focusAfterLoad = null; // the URL of the tile that should get the focus, or "" for the first
 
-  const { refresh, redraw } = live(body, { load, render, signal });
+  const subject = () => JSON.stringify([prefix(), separator()]);
+  const { refresh, redraw } = live(body, { load, render, subject, signal });
   const resizes = new ResizeObserver(redraw);
   resizes.observe(toolbar);
   signal.addEventListener("abort", () => resizes.disconnect());
