@@ -5,6 +5,7 @@ from __future__ import annotations
 import select
 import signal
 import sys
+from functools import partial
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.tui.terminal import Click
@@ -26,6 +27,10 @@ _EXIT_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 def run(live: LiveDashboard, terminal: Terminal, editor: Editor) -> None:
     """Show the dashboard until the user quits, and restore the terminal however it ends."""
     previous = {number: signal.signal(number, _exit_on_signal) for number in _EXIT_SIGNALS}
+    if callable(on_interrupt := signal.getsignal(signal.SIGINT)):
+        stop = partial(on_interrupt, signal.SIGINT, None)
+        signal.signal(signal.SIGINT, lambda *_: live.dashboard.interrupt(stop))
+        previous[signal.SIGINT] = on_interrupt
     live.queue.listen_to_signals()
     try:
         with live, terminal:
@@ -62,7 +67,7 @@ def _process_input(live: LiveDashboard, terminal: Terminal) -> bool:
         else:
             live.dashboard.press(event)
         if live.dashboard.edit_request:
-            break  # Further keys are meant for the editor.
+            break  # Further keys must not act on the dashboard.
     return has_input
 
 

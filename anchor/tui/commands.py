@@ -10,6 +10,7 @@ from anchor.client import ClientError, Refused
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, is_encrypted
 from anchor.tui.canvas import Style
+from anchor.tui.outcome import find_out, may_have_happened
 from anchor.tui.text import at_revision
 from anchor.tui.widgets import ConfirmDialog
 
@@ -137,6 +138,7 @@ class CommandRunner:
         self._submit(
             lambda client: put_unless_encrypted(client, _bytes(key), _bytes(value)),
             lambda index: at_revision(f"{key} is stored", index.revision),
+            (_bytes(key), _bytes(value)),
         )
 
     def _del(self, key: str) -> None:
@@ -145,7 +147,7 @@ class CommandRunner:
                 return f"{key}: no such key, so {Effect.NONE.phrase('deleted')}"
             return at_revision(f"{key} is deleted", revision)
 
-        self._submit(lambda client: client.delete_key(_bytes(key)), describe)
+        self._submit(lambda client: client.delete_key(_bytes(key)), describe, (_bytes(key), None))
 
     def _member_add(self, member_id: str, address: str) -> None:
         self._context.notify(f"Adding {member_id}, which first receives all data…")
@@ -190,10 +192,17 @@ class CommandRunner:
         self._quit_dashboard()
 
     def _submit(
-        self, job: Callable[[DashboardClient], Any], describe: Callable[[Any], str]
+        self,
+        job: Callable[[DashboardClient], Any],
+        describe: Callable[[Any], str],
+        written: tuple[bytes, bytes | None] | None = None,
     ) -> None:
+        """Run a job, and show its outcome. ``written`` has the key and value of a write."""
+
         def on_done(result: Any) -> None:  # noqa: ANN401 - its type depends on the command
-            if isinstance(result, ClientError) and result.effect is not Effect.NONE:
+            if written and may_have_happened(result):
+                find_out(self._context, *written)
+            elif isinstance(result, ClientError) and result.effect is not Effect.NONE:
                 phrase = result.effect.phrase().capitalize()
                 self._context.notify(f"{phrase}: {result.reason}", Style.BAD)
             elif isinstance(result, Exception):

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from anchor.tui.canvas import Canvas, Style
 from anchor.tui.commands import CommandRunner
+from anchor.tui.paste import Paste
 from anchor.tui.prompt import Prompt
 from anchor.tui.text import clip, width_of
 from anchor.tui.views.context import ViewContext
@@ -37,6 +38,9 @@ MARGIN_MIN_WIDTH, MARGIN_MIN_HEIGHT = 60, 18
 """The width and height from which there are margins."""
 
 PADDED_TABS_MIN_WIDTH = 96
+
+MAX_HASTY_KEYS = 3
+"""So few characters that arrive at once, and not as a bracketed paste, still work as shortcuts."""
 
 TABS = (
     ("F1", "cluster", "Cluster"), ("F2", "node", "Node"), ("F3", "events", "Events"),
@@ -143,7 +147,11 @@ class Dashboard(ViewContext):
             self._prompt.press(key)
             return
         self._notice = ("", Style.PLAIN)
-        if not self._views[self._screen].press(key):
+        if self._views[self._screen].press(key):
+            return
+        if isinstance(key, Paste):
+            self._paste(key)
+        else:
             self._press_global(key)
 
     def _press_global(self, key: str) -> None:
@@ -171,6 +179,24 @@ class Dashboard(ViewContext):
             case _ if key in "123456789" and 0 < int(key or 0) <= len(members):
                 self.select(members[int(key) - 1].id)
 
+    def _paste(self, pasted: Paste) -> None:
+        """Handle text that arrives while nothing takes text."""
+        if pasted.text.startswith(":"):
+            self._prompt.open(pasted.text[1:])
+        elif pasted.may_be_typed and len(pasted.text) <= MAX_HASTY_KEYS:
+            for key in pasted.text:
+                self.press(key)
+        else:
+            self.notify("Pasted text is ignored here; press : for a command", Style.WARN)
+
+    def interrupt(self, stop: Callable[[], None]) -> None:
+        """Handle Ctrl-C: call ``stop``, but ask first if text would be lost, and ask only once."""
+        has_text = self._prompt.has_text or self._keys_view.has_unsaved_text
+        if has_text and self._dialog is None:
+            self.confirm(ConfirmDialog("Discard your text and quit?", [], "yes", stop))
+        else:
+            stop()
+
     def _refresh(self) -> None:
         self._poll_now()
         self._keys_view.refresh()
@@ -181,7 +207,7 @@ class Dashboard(ViewContext):
 
     def click(self, x: int, y: int) -> None:
         """Handle a mouse click."""
-        if self._dialog is not None or self._prompt.is_open:
+        if self._dialog is not None or self._prompt.is_open or self._keys_view.is_editing:
             return
         if y == 0:
             for left, end, name in self._tabs:

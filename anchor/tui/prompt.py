@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from os.path import commonprefix
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import COMMANDS
+from anchor.tui.paste import Paste
 from anchor.tui.widgets import LineInput
 
 if TYPE_CHECKING:
@@ -22,10 +24,11 @@ COMPLETED_KEYS = 100
 _SUGGESTIONS = "get KEY  put KEY VALUE  ls  doctor  transfer  help (lists all)  Tab completes"
 _KEY_COMMANDS = ("get", "put", "del", "ls", "du", "bench")
 _MEMBER_COMMANDS = ("member remove", "transfer")
+_BEFORE_VALUE = re.compile(r""" *put +(?:[^\s'"\\]|'[^']*'|"[^"\\]*")+ +""")
 
 
 class Prompt:
-    """Edits a command line and runs it on Enter."""
+    """Edits a command line and runs it on Enter. A line that is not run stays in the history."""
 
     def __init__(self, context: ViewContext, run: Callable[[str], None]) -> None:
         self._context = context
@@ -33,23 +36,32 @@ class Prompt:
         self._line = LineInput()
         self._history: list[str] = []
         self._back = 0  # the position in the history, counted from the end
+        self._draft = ""  # the line that was being typed before the history was opened
         self._choices = ""
         self.is_open = False
 
-    def open(self) -> None:
-        """Open the prompt with an empty line."""
+    @property
+    def has_text(self) -> bool:
+        """Whether it is open, and something has been typed."""
+        return self.is_open and bool(self._line.text.strip())
+
+    def open(self, text: str = "") -> None:
+        """Open the prompt with this line."""
         self.is_open = True
-        self._line = LineInput()
+        self._line = LineInput(text)
         self._back = 0
         self._choices = ""
 
     def press(self, key: str) -> None:
         self._choices = ""
         if key == "esc" or (key == "backspace" and not self._line.text):
-            self.is_open = False
+            if self.has_text:
+                self._context.notify("Not run. To get the line back, press : and Up")
+            self._close()
         elif key == "enter":
-            self.is_open = False
             self._enter(self._line.text)
+        elif isinstance(key, Paste):
+            self._paste(key)
         elif key in {"up", "down"}:
             self._recall(1 if key == "up" else -1)
         elif key == "tab":
@@ -66,14 +78,30 @@ class Prompt:
             canvas.part(0, row - 1, canvas.width, 1).clear()
             canvas.put(1, row - 1, above)
 
+    def _paste(self, pasted: Paste) -> None:
+        """Insert text. As the whole value of ``put``, it is quoted, and so stored as it is."""
+        line = self._line
+        is_value = line.cursor == len(line.text) and _BEFORE_VALUE.fullmatch(line.text)
+        if is_value and not pasted.may_be_typed:
+            line.replace(line.text + shlex.quote(pasted.text))
+        else:
+            line.press(pasted)
+
     def _enter(self, text: str) -> None:
-        if text.strip() and text not in self._history[-1:]:
-            self._history = [*self._history, text][-HISTORY_LINES:]
+        self._close()
         self._run(text)
 
+    def _close(self) -> None:
+        self.is_open = False
+        for text in (self._draft if self._back else "", self._line.text):
+            if text.strip() and text not in self._history[-1:]:
+                self._history = [*self._history, text][-HISTORY_LINES:]
+
     def _recall(self, step: int) -> None:
+        if not self._back:
+            self._draft = self._line.text
         self._back = max(0, min(len(self._history), self._back + step))
-        self._line.replace(self._history[-self._back] if self._back else "")
+        self._line.replace(self._history[-self._back] if self._back else self._draft)
 
     def _complete(self) -> None:
         text = self._line.text

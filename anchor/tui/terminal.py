@@ -4,6 +4,7 @@ It uses asciimatics' ``Screen``, which sends only changed cells. For speed, only
 from the last frame are passed to it, as runs of equally styled cells.
 
 A key's name is a printable character, or a word such as ``enter``, ``up`` or ``ctrl-u``.
+Pasted text arrives as one key (:mod:`anchor.tui.paste`).
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import contextlib
 import curses
 import itertools
 import os
+import select
 import signal
 import struct
 import sys
@@ -22,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Self
 from asciimatics.event import KeyboardEvent, MouseEvent
 from asciimatics.screen import Screen
 
+from anchor.tui import paste
 from anchor.tui.themes import theme_of, to_ascii
 
 if TYPE_CHECKING:
@@ -82,6 +85,8 @@ class Terminal:
         if self._is_open:
             self._is_open = False
             signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+            with contextlib.suppress(OSError):  # the terminal may have been closed
+                os.write(sys.stdout.fileno(), paste.DISABLE_BRACKETS.encode())
             self._screen.close()
         with contextlib.suppress(termios.error):  # the terminal may have been closed
             termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._modes)
@@ -125,6 +130,8 @@ class Terminal:
         window = curses.initscr()
         window.clear()
         window.refresh()
+        curses.nonl()  # or a pasted CR LF would become two line breaks
+        os.write(sys.stdout.fileno(), paste.ENABLE_BRACKETS.encode())
         self._theme = theme_of(self._theme_name, self._screen.colours)
         self._shown = []
         self._send_colours_once()
@@ -173,7 +180,27 @@ class Terminal:
             x += len(characters)
 
     def input(self) -> Iterator[str | Click]:
-        """Yield the pending key presses and clicks without blocking."""
+        """Yield the pending key presses and clicks. It blocks only for the rest of a paste."""
+        events = list(self._pending_events())
+        codes = _key_codes(events)
+        if paste.is_paste(codes):
+            yield self._read_paste(codes)
+            return
+        for event in events:
+            if isinstance(event, KeyboardEvent) and (name := key_name(event.key_code)):
+                yield name
+            elif isinstance(event, MouseEvent) and event.buttons & MouseEvent.LEFT_CLICK:
+                yield Click(event.x, event.y)
+
+    def _read_paste(self, codes: list[int]) -> paste.Paste:
+        while select.select([sys.stdin], [], [], paste.seconds_to_wait(codes))[0]:
+            events = list(self._pending_events())
+            if not events and not sys.stdin.isatty():
+                break  # The terminal is closed.
+            codes += _key_codes(events)
+        return paste.Paste(paste.text_of(codes))
+
+    def _pending_events(self) -> Iterator[object]:
         while True:
             try:
                 event = self._screen.get_event()
@@ -181,10 +208,12 @@ class Terminal:
                 continue  # an invalid character or a partial mouse event
             if event is None:
                 return
-            if isinstance(event, KeyboardEvent) and (name := key_name(event.key_code)):
-                yield name
-            elif isinstance(event, MouseEvent) and event.buttons & MouseEvent.LEFT_CLICK:
-                yield Click(event.x, event.y)
+            yield event
+
+
+def _key_codes(events: list[object]) -> list[int]:
+    codes = (each.key_code for each in events if isinstance(each, KeyboardEvent))
+    return [_CHARACTER_CODES.get(code, code) for code in codes]
 
 
 def _size_now(before: tuple[int, int] = (80, 24)) -> os.terminal_size:
@@ -193,6 +222,8 @@ def _size_now(before: tuple[int, int] = (80, 24)) -> os.terminal_size:
     except OSError:  # a closed terminal is detected by the main loop
         return os.terminal_size(before)
 
+
+_CHARACTER_CODES = {Screen.KEY_ESCAPE: 0x1B, Screen.KEY_TAB: 0x09}
 
 _NAMES = {
     Screen.KEY_ESCAPE: "esc",

@@ -9,10 +9,12 @@
 
 from __future__ import annotations
 
+import textwrap
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.tui.canvas import Style
+from anchor.tui.paste import Paste
 from anchor.tui.text import clip, escape, width_of
 
 if TYPE_CHECKING:
@@ -185,6 +187,8 @@ class LineInput:
                 self._set(before, "")
             case "ctrl-w":
                 self._set(before[: before.rstrip().rfind(" ") + 1], after)
+            case Paste():
+                self._set(before + key.text, after)
             case _ if len(key) == 1:
                 self._set(before + key, after)
             case _:
@@ -203,14 +207,13 @@ class LineInput:
         """Draw the text in one row, scrolled so that the cursor is visible."""
         x = canvas.put(0, y, label, Style.STRONG)
         text = self.text
-        skipped = 0
-        while (
-            skipped < self.cursor and width_of(text[skipped : self.cursor]) > canvas.width - x - 2
-        ):
+        cells = canvas.width - x - 2
+        skipped = max(0, self.cursor - canvas.width)
+        while skipped < self.cursor and width_of(escape(text[skipped : self.cursor])) > cells:
             skipped += 1
         cursor_x = canvas.put(x, y, text[skipped : self.cursor])
         end = canvas.put(cursor_x, y, text[self.cursor : self.cursor + 1] or " ")
-        canvas.put(end, y, text[self.cursor + 1 :])
+        canvas.put(end, y, text[self.cursor + 1 : self.cursor + canvas.width])
         canvas.mark(cursor_x, y, end - cursor_x)
 
 
@@ -231,6 +234,13 @@ class FilterInput(LineInput):
             self.is_typing = key == "/"
             return self.is_typing
         return True
+
+
+def wrap(text: str, width: int) -> list[str]:
+    """Escape text, and break it into rows of at most ``width`` cells."""
+    text = escape(text)
+    has_wide_characters = any(width_of(each) > 1 for each in text)
+    return textwrap.wrap(text, max(1, width // 2 if has_wide_characters else width))
 
 
 class ConfirmDialog:
@@ -259,14 +269,17 @@ class ConfirmDialog:
 
     def draw(self, canvas: Canvas) -> None:
         """Draw the dialog over the last rows of the canvas."""
-        rows = len(self._consequences) + 4
+        texts = (self._title, Style.STRONG), *self._consequences
+        lines = [(row, style) for text, style in texts for row in wrap(text, canvas.width - 2)]
+        if len(lines) > (fitting := canvas.height - 3):
+            lines[fitting - 1 :] = [("… enlarge the window to read on", Style.WARN)]
+        rows = len(lines) + 3
         top = max(0, canvas.height - rows)
         box = canvas.part(0, top, canvas.width, rows)
         box.clear()
         box.put(0, 0, "─" * box.width, Style.WARN)
-        box.put(1, 1, clip(self._title, box.width - 2), Style.STRONG)
-        for y, (text, style) in enumerate(self._consequences, 2):
-            box.put(1, y, clip(text, box.width - 2), style)
+        for y, (text, style) in enumerate(lines, 1):
+            box.put(1, y, text, style)
         x = box.put(1, rows - 2, "Type ", Style.FAINT)
         x = box.put(x, rows - 2, self._word, Style.STRONG)
         box.put(x, rows - 2, " to confirm, Esc to cancel", Style.FAINT)

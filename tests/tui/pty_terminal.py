@@ -116,6 +116,12 @@ class Terminal:
         """Press keys."""
         os.write(self._ours, keys.encode() if isinstance(keys, str) else keys)
 
+    def submit(self, text: str, label: str = "") -> None:
+        """Type a line into the dashboard. An Enter that came with it would count as pasted."""
+        self.type(text)
+        self.shows(label + text)
+        self.type("\r")
+
     def resize(self, columns: int, lines: int) -> None:
         """Resize the terminal and clear its screen."""
         self.screen.erase_in_display(2)

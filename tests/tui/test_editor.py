@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from contextlib import contextmanager
 
 import pytest
@@ -45,7 +46,7 @@ def enter(terminal, keys, expected):
 
 
 def show(terminal, key):
-    terminal.type(f":get {key}\n")
+    terminal.submit(f":get {key}")
     terminal.until(lambda text: "port=80" in text and "8080" not in text)
 
 
@@ -65,7 +66,8 @@ def test_an_edit_keeps_tabs_line_endings_and_the_expiry(client, tmp_path):
         terminal.until(lambda text: text.count("port=80") == 2)
         terminal.type("b")
         terminal.shows("as of revision")
-        enter(terminal, "etrue\n", "Restore this earlier version?")
+        enter(terminal, "e", "command?")
+        enter(terminal, "true\n", "Restore this earlier version?")
         terminal.resize(120, 35)
         enter(terminal, "y\n", "Saved at revision")
         terminal.until(lambda _: "Saved" in terminal.screen.display[34])
@@ -86,6 +88,47 @@ def test_text_is_kept_after_a_conflict_or_a_failure_of_the_editor(client, tmp_pa
         assert (reason in screen, str(file) in screen) == (True, True)
         enter(terminal, "\n", "theirs")
     assert (client.get("kept"), file.read_bytes()) == (b"theirs", FILE.replace(b"80", b"8080"))
+
+
+@pytest.mark.parametrize("brackets", [("\x1b[200~", "\x1b[201~"), ("", "")])
+def test_a_paste_is_text_until_enter_is_pressed(client, tmp_path, brackets):
+    client.put("pasted", "port=80")
+    with dashboard(client, tmp_path) as terminal:
+        assert b"\x1b[?2004h" in terminal.written
+        show(terminal, "pasted")
+        terminal.type("dyes\rq".join(brackets))
+        terminal.shows("Pasted text is ignored")
+        terminal.type("d")
+        terminal.shows("Delete pasted?")
+        terminal.type("yes\r".join(brackets))
+        terminal.shows("> yes")
+        terminal.type("\x1b")
+        terminal.until(lambda text: "Delete pasted?" not in text)
+        terminal.type(":put pasted ")
+        terminal.shows(":put pasted")
+        text = 'a "b"\r\n' * 2000 + "\tit's \u8ba1\r:del pasted\rq"  # arrives in several parts
+        terminal.type(text.join(brackets))
+        terminal.shows("\\n:del pasted\\nq")
+        assert client.get("pasted") == b"port=80"
+        terminal.type("\r")
+        terminal.shows("pasted is stored")
+    assert client.get("pasted").decode() == text.replace("\r\n", "\n").replace("\r", "\n")
+    assert terminal.written.rfind(b"\x1b[?2004l") > terminal.written.rfind(b"\x1b[?2004h")
+
+
+def test_ctrl_c_asks_before_it_discards_text(client, tmp_path):
+    client.put("typed", "port=80")
+    with dashboard(client, tmp_path) as terminal:
+        show(terminal, "typed")
+        terminal.type("e1")
+        terminal.shows("port=801")
+        terminal.process.send_signal(signal.SIGINT)
+        terminal.shows("Discard your text and quit?")
+        terminal.type("\x1b")
+        terminal.until(lambda text: "Discard" not in text)
+        terminal.type("\x13")
+        terminal.shows("Saved at revision")
+    assert client.get("typed") == b"port=801"
 
 
 def test_a_host_without_an_editor_can_edit_one_line(client, tmp_path):

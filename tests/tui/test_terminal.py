@@ -152,13 +152,18 @@ def test_random_keys_invalid_bytes_and_resizes_do_not_crash_it(cluster: Cluster)
         for _ in range(60):
             for _ in range(40):
                 terminal.type(rng.choice(KEYS))
+                terminal.read(0.002)  # Without a pause, they would all be one paste.
             terminal.type(bytes(rng.choices(range(128, 256), k=3)))
             terminal.resize(rng.randrange(1, 150), rng.randrange(1, 50))
-            terminal.read(0.02)
+            terminal.read(0.08)
         terminal.resize(100, 30)
-        terminal.type("\x1b\x1b\x1b\x1b")
-        terminal.shows("? Help")
-        terminal.type("q")
+
+        def quit_once() -> bool:
+            terminal.type("\x1b\x1b\x1b\x1bq")  # Right after the others, they count as pasted.
+            terminal.read(0.5)
+            return terminal.process.poll() is not None
+
+        eventually("the dashboard quits", quit_once)
         assert terminal.end() == 0
         assert terminal.is_restored
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.conventions.units import format_short_duration, format_short_size
 from anchor.tui.canvas import Style
+from anchor.tui.outcome import find_out, may_have_happened
 from anchor.tui.text import at_revision, clip
 from anchor.tui.views.key_list import DELIMITER, KeyList, parent_of
 from anchor.tui.views.value_pane import ValuePane
@@ -59,6 +60,16 @@ class KeysView:
     def is_stale(self) -> bool:
         """Whether something has changed since it was loaded."""
         return self._key_list.has_changed or self._value.is_stale
+
+    @property
+    def is_editing(self) -> bool:
+        """Whether a value is being edited."""
+        return self._value.is_editing
+
+    @property
+    def has_unsaved_text(self) -> bool:
+        """Whether that value has been changed."""
+        return self._value.has_unsaved_text
 
     def on_keys_changed(self, changed: KeysChanged) -> None:
         """Record that keys have changed; they are reloaded before the next frame."""
@@ -154,7 +165,9 @@ class KeysView:
             return client.delete_key(entry.key, entry.mod_index)
 
         def on_done(result: int | Exception | None) -> None:
-            if isinstance(result, Exception):
+            if may_have_happened(result):
+                find_out(self._context, entry.key, None)
+            elif isinstance(result, Exception):
                 self._context.notify(f"Not deleted: {result}", Style.BAD)
             else:
                 self._context.notify(at_revision(f"{name} is deleted", result or 0), Style.GOOD)
@@ -163,6 +176,8 @@ class KeysView:
 
         size = format_short_size(len(entry.value))
         consequence = f"This deletes {size}, unless the key has changed meanwhile"
+        if self._value.expires:
+            consequence += ". It has a TTL or lease, so undo cannot bring it back"
         dialog = ConfirmDialog(
             f"Delete {name}?", [(consequence, Style.WARN)], "yes",
             lambda: self._context.tasks.run("save", delete, on_done),
@@ -172,7 +187,7 @@ class KeysView:
     def click(self, _x: int, y: int) -> None:
         """Move the cursor to the clicked key, or open it if the cursor is already there."""
         index = self._key_list.cursor.top + y - HEADING_ROWS
-        if y < HEADING_ROWS or index >= len(self._key_list.entries) or self._value.is_editing:
+        if y < HEADING_ROWS or index >= len(self._key_list.entries):
             return
         self._value_has_focus = False
         if index == self._key_list.cursor.row:

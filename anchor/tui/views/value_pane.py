@@ -6,11 +6,9 @@ The key's history is listed below the value. A version selected there is shown i
 from __future__ import annotations
 
 import math
-import textwrap
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.client import ClientError
 from anchor.client.editing import EditConflictError
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import is_encrypted
@@ -18,6 +16,7 @@ from anchor.conventions.units import format_short_size
 from anchor.formats.syntax.checker import review_edit
 from anchor.tui.canvas import Style
 from anchor.tui.model.expiry import recheck_delay
+from anchor.tui.outcome import find_out, may_have_happened
 from anchor.tui.text import at_revision, clip, format_count
 from anchor.tui.views.context import EditRequest
 from anchor.tui.views.history_pane import HistoryPane
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
 REREAD_SECONDS = 0.5
 """The minimum interval between reloads."""
 
-WARNING_CELLS = 76
 PLAIN_TEXT_WARNING = "The value is encrypted, but your text would be stored without encryption"
 
 
@@ -47,6 +45,10 @@ class _Field(LineInput):
         super().__init__(line.decode(errors="surrogateescape"))
         self.initial = value
         self._ending = value[len(line) :]
+        self.is_saving = False
+        self.was_sent = False
+        """Whether a save has been applied, or may have been."""
+        self.has_conflict = False
 
     @property
     def value(self) -> bytes:
@@ -60,6 +62,16 @@ def _warning(key: bytes, original: bytes | None, shown: bytes, edited: bytes) ->
     if is_encrypted(original or b""):
         return PLAIN_TEXT_WARNING
     return review_edit(key.decode(errors="replace"), original or b"", edited).warning
+
+
+def _draw_conflict(canvas: Canvas, value: bytes) -> None:
+    """Draw the other client's value, which the next save would overwrite."""
+    canvas.put(0, 0, "stored now", Style.WARN)
+    lines = format_value(value, detect_format(value), canvas.width)
+    if len(lines) >= canvas.height:
+        lines[canvas.height - 2 :] = ["… get prints all of it"]
+    for y, line in enumerate(lines, 1):
+        canvas.put(0, y, line)
 
 
 class ValuePane:
@@ -88,6 +100,16 @@ class ValuePane:
     def is_editing(self) -> bool:
         """Whether key presses go to the field."""
         return self._field is not None
+
+    @property
+    def has_unsaved_text(self) -> bool:
+        """Whether the text in the field has been changed."""
+        return self._field is not None and self._field.value != self._field.initial
+
+    @property
+    def expires(self) -> bool:
+        """Whether the key has a TTL or lease."""
+        return self._expiry is not None
 
     def open(self, key: bytes | None) -> None:
         """Load and show the value of a key, or show nothing for None."""
@@ -197,12 +219,14 @@ class ValuePane:
         self.show_current()
 
     def press(self, key: str) -> None:
-        """Handle a key press in the field. Enter does not save, because pasted text may have it."""
+        """Handle a key press in the field. It stays open while a save is under way."""
         if (field := self._field) is None:
             return
-        if key == "ctrl-s" and field.value != self._original:
+        if key in {"ctrl-s", "esc"} and field.is_saving:
+            self._context.notify("The save is under way, and cannot be canceled", Style.WARN)
+        elif key == "ctrl-s" and field.value != self._original:
             self._save(field, is_confirmed=False)
-        elif key == "esc" and field.value != field.initial:
+        elif key == "esc" and self.has_unsaved_text:
             self._context.confirm(ConfirmDialog("Discard your changes?", [], "yes", self._cancel))
         elif key in {"ctrl-s", "esc"}:
             self._cancel()
@@ -210,8 +234,11 @@ class ValuePane:
             self._context.notify("Ctrl-S saves. For tabs or more lines, cancel and press E")
 
     def _cancel(self) -> None:
+        if self._field is not None and self._field.was_sent:
+            self.open(self._key)
+        else:
+            self._context.notify(Effect.NONE.phrase("changed").capitalize())
         self._field = None
-        self._context.notify(Effect.NONE.phrase("changed").capitalize())
 
     def _save(self, field: _Field, *, is_confirmed: bool) -> None:
         key, original, edited = self._key, self._original, field.value
@@ -224,34 +251,35 @@ class ValuePane:
             return warning or client.save(key, original, edited)
 
         def on_done(result: int | str | Exception) -> None:
-            is_open = field is self._field
+            field.is_saving = False
             if isinstance(result, int):
                 self._context.notify(at_revision("Saved", result), Style.GOOD)
-                if is_open:
-                    self._original = edited
-                    self._field = None if field.value == edited else field
+                self._original, field.was_sent, field.has_conflict = edited, True, False
+                self._field = None if field.value == edited else field
                 self.open(self._key)
-            elif isinstance(result, str) and is_open:
+            elif isinstance(result, str):
                 self._ask(field, result)
-            elif isinstance(result, EditConflictError) and is_open:
-                self._original = result.value
+            elif isinstance(result, EditConflictError):
+                self._original, field.has_conflict = result.value, True
                 action = "deleted" if result.value is None else "changed"
                 self._context.notify(
                     f"Another client {action} it, so {Effect.NONE.phrase('saved')}. "
                     "Ctrl-S again overwrites, Esc cancels", Style.WARN,
                 )  # fmt: skip
-            elif isinstance(result, ClientError) and result.effect is not Effect.NONE:
-                phrase = result.effect.phrase("saved").capitalize()
-                self._context.notify(f"{phrase}: {result.reason}", Style.BAD)
+            elif may_have_happened(result):
+                field.was_sent = True
+                find_out(self._context, key, edited)
             else:
                 self._context.notify(f"Not saved: {result}", Style.BAD)
 
+        field.is_saving = True
         self._context.tasks.run("save", save, on_done)
 
     def _ask(self, field: _Field, warning: str) -> None:
-        lines = [(line, Style.WARN) for line in textwrap.wrap(warning, WARNING_CELLS)]
         save = partial(self._save, field, is_confirmed=True)
-        self._context.confirm(ConfirmDialog("Save it anyway?", lines, "yes", save))
+        self._context.confirm(
+            ConfirmDialog("Save it anyway?", [(warning, Style.WARN)], "yes", save)
+        )
 
     def draw(self, canvas: Canvas) -> None:
         """Draw the key, its metadata, its value and its history."""
@@ -262,6 +290,8 @@ class ValuePane:
         if self._field is not None:
             canvas.put(0, 1, "editing", Style.WARN)
             self._field.draw(canvas, 2)
+            if self._field.has_conflict and self._original is not None:
+                _draw_conflict(canvas.part(0, 4, canvas.width, canvas.height - 4), self._original)
             return
         if self._read_count:
             self._history.update(self.entry, self._read_count)

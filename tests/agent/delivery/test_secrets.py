@@ -128,7 +128,7 @@ def test_watch_and_the_dashboard_show_only_ciphertext(site):
         site.outputs["watch", shown] = terminal.written
     with Terminal("dashboard", **variables) as terminal:
         terminal.shows("leads")
-        terminal.type(f":get {site.key}\n")
+        terminal.submit(f":get {site.key}")
         terminal.shows("encrypted")
     site.outputs["dashboard"] = terminal.written + terminal.text.encode()
 

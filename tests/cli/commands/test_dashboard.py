@@ -88,13 +88,13 @@ def test_background_node_serves_logs_to_a_file_and_stops_with_the_dashboard(tmp_
     flags = (f"--port={port}", f"--http-port={http_port}", f"--dir={tmp_path / 'n1'}")
     with Terminal("--id=n1", *flags, "--tui") as terminal:
         terminal.shows("n1 leads")
-        terminal.type(":put motto 'lose a node'\r")
+        terminal.submit(":put motto 'lose a node'")
         terminal.shows("motto is stored")
-        terminal.type(":get motto\r")
+        terminal.submit(":get motto")
         terminal.shows("lose a node")
         terminal.type("q")
         terminal.shows("Stop n1?")
-        terminal.type("stop\r")
+        terminal.submit("stop", "> ")
         assert terminal.end() == 0
         assert "anchor: stopping n1" in terminal.text
     assert "became leader" in (tmp_path / "n1.log").read_text()

@@ -76,7 +76,7 @@ def test_dashboard_works_as_pid_1(tmp_path: Path) -> None:
         eventually("only the program is left", lambda: len(children_of(first)) == 1)
         terminal.type("q")
         terminal.shows("Stop n1?")
-        terminal.type("stop\r")
+        terminal.submit("stop", "> ")
         assert terminal.end() == 0
 
 
