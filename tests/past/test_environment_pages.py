@@ -15,12 +15,21 @@ def test_environments(page, shell, admin):
         shell.run(f"./anchor.pyz put {prefix}db/password x --recipients-file recipients.txt")
         for name, value in settings.items():
             admin.put(prefix + name, value)
+    admin.put("prod/shop-local/db/host", "live-db")
+    assert page.run("pyz exec", {" --": " --identity my.key --"}) == "live-db"
     assert f"```text\n{page.run('pyz diff')}\n```" in page.text
+    assert page.run("--exit-code", code=8).split() == ["features/search", "legacy", "pool"]
 
     password = admin.get("prod/shop/db/password")
     assert "'10' -> '20'" in shell.confirm(page.take("pyz copy"))
     assert (admin.get("prod/shop/pool"), admin.get("prod/shop/features/search")) == (b"20", b"on")
     assert admin.get("prod/shop/db/password") == password
+
+    admin.put("prod/shop/cache", "r1:6379")
+    admin.put("staging/shop/cache/host", "r1")
+    assert "This DELETES prod/shop/cache," in shell.confirm(page.take("cache legacy"))
+    values = [admin.get(f"prod/shop/{name}") for name in ("cache", "cache/host", "legacy")]
+    assert values == [None, b"r1", None]
 
     page.run("pyz export", {"staging:8001": "localhost:8001"})
     planned = page.run("pyz import", {"prod:8001": "localhost:8002"})

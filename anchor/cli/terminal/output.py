@@ -13,6 +13,7 @@ from anchor.conventions.text import printable
 
 OK, ERROR, USAGE, NOT_FOUND, PRECONDITION_FAILED, NO_LEADER, LOCKED = 0, 1, 2, 3, 4, 5, 6
 UNREACHABLE = 7
+DIFFERENT = 8  # only with --exit-code; Git has 1 for this, which here is the general error
 
 Row = Sequence[object]
 

@@ -11,21 +11,24 @@ from anchor.cli.options.options import ALLOW_PLAIN_SWITCH
 from anchor.cli.remote.secrets import plain_text_error
 from anchor.cli.terminal.errors import fail, print_error, print_note
 from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask
+from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.progress import Progress
-from anchor.cli.undo.plan import State
+from anchor.cli.undo.coordination import COORDINATION_SWITCH
+from anchor.cli.undo.excerpts import describe_values, diff_lines
+from anchor.cli.undo.plan import Plan, State
 from anchor.cli.undo.runs import UndoableRun
 from anchor.cli.undo.writer import Writer, batches
 from anchor.client import ClientError, CommitUnknown
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, printable
-from anchor.reports.lines import show_key
+from anchor.reports.lines import encryption_labels, show_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.undo.conflicts import Checker, Conflict
-    from anchor.cli.undo.plan import Plan
+    from anchor.cli.undo.plan import Step
     from anchor.client import Client
     from anchor.client.entries import HistoryChange
 
@@ -44,6 +47,14 @@ class Wording:
     resume_advice: str
 
 
+def new_plan(request: RunSubcommand) -> Plan:
+    """Return an empty plan for a command."""
+    # Values may be secrets, and the output of an unattended command is usually logged.
+    is_attended = "--yes" not in request.switches and sys.stdin is not None and sys.stdin.isatty()
+    includes_records = COORDINATION_SWITCH.flag in request.switches
+    return Plan(includes_records=includes_records, shows_values=is_attended)
+
+
 def carry_out(  # noqa: PLR0913 - the parts of a command
     client: Client,
     request: RunSubcommand,
@@ -60,10 +71,8 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
         raise plain_text_error(request, plan.exposed_key)
     print(wording.heading)
     listed = MAX_PREVIEWED_KEYS if needs_confirmation else 0
-    # Values may be secrets, and the output of an unattended command is usually logged.
-    is_attended = "--yes" not in request.switches and sys.stdin is not None and sys.stdin.isatty()
     totals = print_preview(
-        plan, len(plan) if request.is_dry_run else listed, with_values=is_attended
+        plan, len(plan) if request.is_dry_run else listed, is_whole=request.is_dry_run
     )
     sys.stdout.flush()
     if not totals.keys:
@@ -76,6 +85,8 @@ def carry_out(  # noqa: PLR0913 - the parts of a command
             "new hosts cannot decrypt and removed ones can"
         )
     if request.is_dry_run:
+        if not plan.shows_values:
+            print_note("the values are not shown; to see them, use a terminal and omit --yes")
         print_note(f"dry run: {_UNCHANGED}")
         return OK
     is_confirmed = "--yes" in request.switches or not needs_confirmation
@@ -153,25 +164,32 @@ def show_origin(change: HistoryChange) -> str:
     return printable(f" ({local_time}{author}{message})")
 
 
-def print_preview(plan: Plan, max_listed: int, *, with_values: bool) -> Totals:
-    """List the first pending steps, and summarize all."""
+def print_preview(plan: Plan, max_listed: int, *, is_whole: bool) -> Totals:
+    """List the first pending steps, and summarize all. Only ``is_whole`` shows long diffs whole."""
     actions: Counter[str] = Counter()
     count = size_bytes = transactions = 0
+    hides_secrets = False
     for batch in batches(plan.steps(State.PENDING)):
         transactions += 1
         for step in batch:
             actions[step.action] += 1
             count, size_bytes = count + 1, size_bytes + step.size_bytes
             if count <= max_listed:
-                values = f"  {step.description}" if with_values else ""
-                print(f"  {step.action}  {show_key(step.key)}{values}")
+                hides_secrets |= _print_step(plan, step, is_whole=is_whole)
     if count > max_listed > 0:
         print(f"  and {count - max_listed} more; --dry-run lists all")
+    if hides_secrets:
+        print("Secrets, and the values beside them, are not shown; get --identity prints a secret.")
     if count:
         parts = [f"{actions[each]} to {each}" for each in ("create", "update", "delete")]
         summary = ", ".join(part for part in parts if not part.startswith("0"))
         how = "one transaction" if transactions == 1 else f"{transactions} batches (not atomic)"
         print(f"{counted(count, 'key')} in {how}: {summary}.")
+    _print_omissions(plan)
+    return Totals(count, size_bytes)
+
+
+def _print_omissions(plan: Plan) -> None:
     if done := plan.count(State.DONE, State.WRITTEN):
         print(f"{counted(done, 'key is', 'keys are')} already in the earlier state.")
     if superseded := plan.count(State.SUPERSEDED):
@@ -181,7 +199,22 @@ def print_preview(plan: Plan, max_listed: int, *, with_values: bool) -> Totals:
         print(f"Skipped {counted(plan.skipped, 'key')} with a TTL or lease.")
     if plan.skipped_records.count:
         print_note(plan.skipped_records.describe())
-    return Totals(count, size_bytes)
+
+
+def _print_step(plan: Plan, step: Step, *, is_whole: bool) -> bool:
+    """Print a step, with its values if the plan shows them. Return whether that hid a secret."""
+    heading = f"  {step.action}  {show_key(step.key)}"
+    if not plan.shows_values:
+        print(heading)
+        return False
+    values = plan.replaced_value(step.number), step.value
+    remark = " (removes its TTL or lease)" if step.ends_expiry else ""
+    if step.expiry:
+        ttl = step.expiry.get("ttl")
+        remark = f" (with a TTL of {ttl})" if ttl else " (expires with its session)"
+    print(f"{heading}  {describe_values(*values)}{printable(remark)}")
+    write_lines(diff_lines(*values, is_whole=is_whole))
+    return encryption_labels(*values) is not None
 
 
 def print_conflicts(conflicts: Iterable[Conflict], *, is_complete: bool) -> None:

@@ -13,11 +13,11 @@ from array import array
 from bisect import bisect_left
 from contextlib import suppress
 from enum import IntEnum
+from os import SEEK_CUR
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from anchor.cli.undo.coordination import SkippedKeys, is_record
-from anchor.cli.undo.excerpts import describe_values
 from anchor.client.entries import Difference
 from anchor.conventions.text import is_encrypted
 
@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
 MEMORY_BYTES = 8 << 20
 
-_HEADER = struct.Struct(">IIiQ")  # the sizes of key, details and value (-1: none); mod_index
+# The sizes of the key, the details, the value and the replaced value (-1: none); the mod_index.
+_HEADER = struct.Struct(">IIiiQ")
 
 
 class PlanFileError(Exception):
@@ -58,7 +59,7 @@ class Step(NamedTuple):
     key: bytes
     value: bytes | None
     mod_index: int
-    description: str
+    ends_expiry: bool
     expiry: Mapping[str, str] = {}  # the ``ttl`` or ``session`` of an imported key
 
     @property
@@ -98,10 +99,12 @@ class Plan:
     """Steps in key order, with a ``State`` for each.
 
     ``skipped`` counts the expiring keys that are left alone, which include those of locks.
+    With ``shows_values``, the plan also keeps the values that it replaces, for the preview.
     """
 
-    def __init__(self, *, includes_records: bool = False) -> None:
+    def __init__(self, *, includes_records: bool = False, shows_values: bool = False) -> None:
         self.includes_records = includes_records
+        self.shows_values = shows_values
         self.skipped_records = SkippedKeys()
         self.states = bytearray()
         self.skipped = 0
@@ -146,13 +149,12 @@ class Plan:
         was_encrypted = entry is not None and is_encrypted(entry.value)
         if was_encrypted and value is not None and not is_encrypted(value):
             self.exposed_key = key
-        text = describe_values(None if entry is None else entry.value, value)
-        if entry is not None and entry.expires and not expiry:
-            text += " (removes its TTL or lease)"
-        details = json.dumps([text, expiry or {}]).encode()
-        sizes = len(key), len(details), -1 if value is None else len(value)
+        ends_expiry = entry is not None and entry.expires and not expiry
+        details = json.dumps([ends_expiry, expiry or {}]).encode()
+        replaced = entry.value if entry is not None and self.shows_values else None
+        sizes = (-1 if each is None else len(each) for each in (key, details, value, replaced))
         header = _HEADER.pack(*sizes, 0 if entry is None else entry.mod_index)
-        self._append(b"".join((header, key, details, value or b"")))
+        self._append(b"".join((header, key, details, value or b"", replaced or b"")))
 
     def spares(self, key: bytes, *states: Entry | None) -> bool:
         """Return whether a key with these states is left alone as a coordination record."""
@@ -175,17 +177,26 @@ class Plan:
         """Yield the steps from number ``start`` on that are in one of these states."""
         return (self[number] for number in range(start, len(self)) if self.states[number] in states)
 
-    def __getitem__(self, number: int) -> Step:
+    def _header(self, number: int) -> tuple[int, ...]:
+        """Read the header of a step, which leaves the file at its key."""
         self._file.seek(self._offsets[number])
-        key_size, text_size, value_size, mod_index = _HEADER.unpack(self._file.read(_HEADER.size))
+        return _HEADER.unpack(self._file.read(_HEADER.size))
+
+    def __getitem__(self, number: int) -> Step:
+        key_size, text_size, value_size, _, mod_index = self._header(number)
         key, details = self._file.read(key_size), json.loads(self._file.read(text_size))
         value = None if value_size < 0 else self._file.read(value_size)
         return Step(number, key, value, mod_index, *details)
 
     def key(self, number: int) -> bytes:
         """Return the key of a step, without reading its value."""
-        self._file.seek(self._offsets[number])
-        return self._file.read(_HEADER.unpack(self._file.read(_HEADER.size))[0])
+        return self._file.read(self._header(number)[0])
+
+    def replaced_value(self, number: int) -> bytes | None:
+        """Return the value before a step, or None for a new key. It needs ``shows_values``."""
+        key_size, text_size, value_size, size, _ = self._header(number)
+        self._file.seek(key_size + text_size + max(0, value_size), SEEK_CUR)
+        return None if size < 0 else self._file.read(size)
 
     def find(self, key: bytes) -> Step | None:
         """Return the step for a key, if there is one."""

@@ -13,12 +13,14 @@ from functools import cached_property
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.options.options import ALLOW_PLAIN_SWITCH
+from anchor.cli.options.options import ALLOW_PLAIN_SWITCH, EXIT_CODE_SWITCH
 from anchor.cli.terminal.errors import print_error, print_note
+from anchor.cli.terminal.output import DIFFERENT, OK
 from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
 from anchor.cli.undo.coordination import ImportGuard, SkippedKeys
-from anchor.cli.undo.dialog import Wording, carry_out
-from anchor.cli.undo.plan import MEMORY_BYTES, Plan
+from anchor.cli.undo.dialog import Wording, carry_out, new_plan
+from anchor.cli.undo.plan import MEMORY_BYTES
+from anchor.cli.undo.secret_comparison import SecretComparison
 from anchor.client.entries import Difference
 from anchor.client.http.responses import bytes_of
 from anchor.conventions.json_fields import parse_request
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.importer.readers import ImportSource
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.cli.undo.plan import Plan
     from anchor.client import Client, Entry
 
 _MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.
@@ -142,19 +145,20 @@ def write_input(  # noqa: PLR0913 - the parts of a command
     title: str,
     *,
     needs_confirmation: bool,
-    check_overwrite: Callable[[bytes], None] = lambda _: None,
+    review: Callable[[Plan], Iterable[str]] = lambda _: (),
 ) -> int:
     """Write the keys that differ, and return the exit code. Raises as ``import_changes`` does.
 
-    Before anything is written, ``check_overwrite`` gets each existing key that would change.
+    Before anything is written, ``review`` may reject the plan, or return lines for its heading.
     """
     prefix, prunes = wanted.prefix, "--prune" in request.switches
-    includes_all = "--include-coordination" in request.switches
-    with Plan(includes_records=includes_all) as plan:
+    reports_drift = EXIT_CODE_SWITCH.flag in request.switches
+    secrets = SecretComparison(request.options.get("identity"))
+    with new_plan(request) as plan:
         scope = prefix if prunes else commonprefix(wanted.keys) or prefix  # noqa: RUF071 - not paths
         entries = client.items(scope)
         guard = ImportGuard(client, wanted.lock_keys)
-        unchanged = made_permanent = 0
+        unchanged = made_permanent = not_drifted = 0
         kept_secrets = SkippedKeys()
         for key, state, entry in wanted.beside(entries):
             if state is None:
@@ -168,23 +172,25 @@ def write_input(  # noqa: PLR0913 - the parts of a command
                 unchanged += 1
             elif _is_transfer(request) and _replaces_secret(state, entry):
                 kept_secrets.add(key)
-            elif not includes_all and guard.protects(key, state.value):
+            elif not plan.includes_records and guard.protects(key, state.value):
                 plan.skipped_records.add(key)
             else:
-                if entry is not None:
-                    check_overwrite(key)
+                if reports_drift and not state.expiry:
+                    not_drifted += not secrets.differs(key, entry, state.value)
                 plan.add(key, state.value, entry, state.expiry)
                 made_permanent += bool(entry and entry.expires and not state.expiry)
         _warn_of_effects(request, made_permanent, kept_secrets)
-        wording = _wording(request, title, unchanged)
+        wording = _wording(request, title, review(plan), unchanged)
         checker = (
             RevertChecker(client, plan, entries.revision, prefix)
             if prunes
             else UndoChecker(client, plan, entries.revision, wording.message)
         )
-        return carry_out(
+        code = carry_out(
             client, request, plan, checker, wording, needs_confirmation=needs_confirmation
         )
+        secrets.print_note()
+        return DIFFERENT if reports_drift and code == OK and len(plan) > not_drifted else code
 
 
 def _is_transfer(request: RunSubcommand) -> bool:
@@ -284,10 +290,13 @@ def _check_prefix(keys: list[bytes], prefix: bytes, *, is_export: bool, prunes: 
         print_error(f"warning: the prefix does not end with /, so the keys become like {example}")
 
 
-def _wording(request: RunSubcommand, title: str, unchanged: int) -> Wording:
+def _wording(request: RunSubcommand, title: str, remarks: Iterable[str], unchanged: int) -> Wording:
+    lines = [title, *remarks]
+    if unchanged:
+        lines.append(f"{counted(unchanged, 'key is', 'keys are')} unchanged.")
     return Wording(
         f"{request.subcommand} {request.operands[0]}",
-        title + (f"\n{counted(unchanged, 'key is', 'keys are')} unchanged." if unchanged else ""),
+        "\n".join(lines),
         request.options.get("message") or title,
         conflict=f"keys were changed during the {request.subcommand}",
         conflict_advice="run it again",

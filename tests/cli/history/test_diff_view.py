@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from anchor.cli.commands.changes.diff_view import value_lines
-from anchor.cli.commands.changes.line_diff import hunks
 from anchor.cli.commands.read_write.watch import _format_text
+from anchor.cli.terminal.line_diff import hunks
+from anchor.cli.terminal.value_diff import value_lines
 from anchor.cli.undo.excerpts import describe_values
 from anchor.client import Change, Entry
 from anchor.reports.lines import Style
@@ -15,9 +15,7 @@ from tests.support.scale import scaled
 
 
 def lines_of(old, new):
-    return list(
-        value_lines(*(each if each is None else Entry(b"k", each, 1, 1, 1) for each in (old, new)))
-    )
+    return list(value_lines(old, new))
 
 
 def shown(old, new):
@@ -42,7 +40,15 @@ def shown(old, new):
         (b"a\n", b"b", ["-a", "+b", "\\ the final newline was removed"]),
         (b"a\r\n", b"a\n", ["-a\r", "+a"]),
         (b"\xff", b"text", ["-(binary, 1 byte: ff)", "+text"]),
-        (None, bytes(30), [f"+(binary, 30 bytes: {'00' * 24}...)"]),
+        (b"a ", b"a", ["-a ", "+a", "\\ easy to miss: ' ' -> ''"]),
+        (
+            None,
+            bytes(30),
+            [
+                f"+(binary, 30 bytes: {'00' * 24}...)",
+                "\\ the later bytes are not shown; get prints a whole value",
+            ],
+        ),
         (
             bytes(50),
             bytes(49) + b"x",
@@ -84,6 +90,15 @@ def test_distant_edits_get_their_own_hunks_with_context():
 def test_the_changed_part_of_a_line_is_highlighted():
     removed, added = lines_of(b'{"burst": 30, "on": 1}', b'{"burst": 450, "on": 1}')
     assert (removed[1], added[1]) == (("3", Style.REMOVED_PART), ("45", Style.ADDED_PART))
+
+
+def test_each_change_in_a_long_line_is_highlighted():
+    networks = [f"10.0.{number}.0/24" for number in range(120)]
+    changed = ["10.9.0.0/24", *networks[1:60], *networks[61:], "0.0.0.0/0"]
+    removed, added = lines_of(",".join(networks).encode(), ",".join(changed).encode())
+    old = [text.strip(",") for text, style in removed if text and style is Style.REMOVED_PART]
+    new = [text.strip(",") for text, style in added if text and style is Style.ADDED_PART]
+    assert (old, new) == (["0", "10.0.60.0/24"], ["9", "0.0.0.0/0"])
 
 
 @pytest.mark.parametrize("seed", range(scaled(6)))

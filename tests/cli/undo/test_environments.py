@@ -185,6 +185,112 @@ def test_a_name_that_matches_nothing_stops_the_whole_copy(anchor, client, stagin
     assert f"no key matches {staging}{name};" in result.err
 
 
+def test_a_promotion_includes_a_deletion_that_is_named(anchor, client, staging, prod):
+    revision = newest(client)
+    result = anchor("copy", staging, prod, "pool", "legacy", answer=lambda: b"y\n")
+    assert f"This DELETES {prod}legacy, because {staging} has no such name." in result.out
+    assert f"delete  {prod}legacy  '1'" in result.out
+    assert settings(client, prod) == {"pool": b"20", "same": b"1"}
+    assert newest(client) == revision + 1
+    assert (anchor("undo", revision + 1, "--yes").code, settings(client, prod)) == (0, PROD)
+
+
+def test_a_script_deletes_only_with_a_flag(anchor, client, staging, prod):
+    names = anchor("diff", staging, prod, "--name-only").out.split()
+    result = anchor("copy", staging, prod, *names, "--yes")
+    assert (result.code, "--allow-delete" in result.err, settings(client, prod)) == (3, True, PROD)
+    assert anchor("copy", staging, prod, *names, "--yes", "--allow-delete").code == 0
+    assert settings(client, prod) == STAGING
+
+
+def test_only_the_own_name_of_a_setting_deletes_it(anchor, client, app, staging, prod):
+    client.put(f"{prod}old/a", "1")
+    client.put(f"{prod}features/old", "1")
+    client.put(f"{prod}maintenance", "on", ttl=600)
+    client.put(f"{prod}eu/x", "1")
+    before, flags = settings(client, prod), ("--yes", "--allow-delete")
+    for source, name in (
+        *((staging, "old/"), (staging, "maintenance"), (staging, "legacyy")),
+        *((f"{app}stagng/", "pool"), (f"{prod}eu/", "eu/x")),
+    ):
+        assert anchor("copy", source, prod, name, *flags).code == 3
+    assert anchor("copy", staging, prod, "--all", *flags).code == 0
+    assert settings(client, prod) == before | STAGING
+
+
+@pytest.mark.parametrize(("old", "new"), [("cache", "cache/host"), ("db/a", "db"), ("Ttl", "ttl")])
+def test_a_new_clash_needs_the_deletion_of_the_old_key(anchor, client, staging, prod, old, new):
+    client.put(prod + old, "1")
+    client.put(staging + new, "2")
+    for words in (new, "--yes"), ("--yes", "--all"), ("--dry-run",):
+        result = anchor("copy", staging, prod, *words)
+        assert (result.code, settings(client, prod)) == (4, PROD | {old: b"1"})
+        assert (prod + old in result.err, result.err.endswith(f": {old}\n")) == (True, True)
+    assert anchor("copy", staging, prod, new, old, "--yes", "--allow-delete").code == 0
+    assert settings(client, prod) == PROD | {new: b"2"}
+
+
+def test_a_lock_is_no_clash(anchor, client, staging, prod):
+    with client.lock(f"{prod}pool2"):
+        assert anchor("copy", staging, prod, "pool2", "--yes").code == 0
+
+
+@pytest.mark.parametrize("flags", [(), ("--name-only",), ("--json",)])
+def test_the_exit_code_tells_a_difference_from_a_failure(anchor, client, app, secret, flags):
+    def codes():
+        between = anchor("diff", f"{app}a/", f"{app}b/", "--exit-code", *flags)
+        since = anchor("diff", app, "--from", revision, "--exit-code", *flags)
+        assert not flags or "password" not in between.out
+        assert "not counted as different: 1 key with two secrets (password)" in between.err
+        return between.code, since.code
+
+    client.put(f"{app}a/password", secret(b"1"))
+    revision = client.put(f"{app}b/password", secret(b"2")).revision
+    assert codes() == (0, 0)
+    client.put(f"{app}b/pool", "1")
+    assert codes() == (8, 8)
+    assert anchor("diff", app, "--from", revision + 99, "--exit-code", *flags).code == 1
+
+
+def test_an_identity_compares_secrets(anchor, client, app, secret, tmp_path, monkeypatch):
+    for name, texts in {"same": (b"x", b"x"), "other": (b"hunter2", b"hunter3")}.items():
+        client.put(f"{app}a/{name}", secret(texts[0]))
+        client.put(f"{app}b/{name}", secret(texts[1]))
+    words, identity = ("diff", f"{app}a/", f"{app}b/", "--exit-code"), tmp_path / "identity"
+    result = anchor(*words, "--identity", identity)
+    assert (result.code, result.err) == (8, "")
+    assert result.out.splitlines()[2:] == [
+        "different: other",
+        "-(encrypted)",
+        "+(encrypted, changed)",
+    ]
+    assert anchor(*words, "--identity", tmp_path / "missing").code == 1
+    new_identity(tmp_path / "foreign")
+    assert anchor(*words, "--identity", tmp_path / "foreign").code == 0
+    monkeypatch.setenv("ANCHOR_IDENTITY", str(identity))
+    assert anchor(*words, "--name-only").out == ""
+
+
+def test_a_dry_run_reports_drift_from_a_file(anchor, client, app, secret, tmp_path):
+    file = tmp_path / "shop.env"
+    file.write_bytes(b"POOL=1\nPASSWORD=" + secret(b"x") + b"\n")
+    words = "import", file, "--prefix", app, "--prune"
+
+    def codes():
+        identities = (), ("--identity", tmp_path / "identity")
+        return [anchor(*words, "--dry-run", "--exit-code", *each).code for each in identities]
+
+    assert codes() == [8, 8]
+    assert (anchor(*words, "--yes").code, codes()) == (0, [0, 0])
+    client.put(f"{app}PASSWORD", secret(b"x"))
+    assert codes() == [0, 0]
+    client.put(f"{app}PASSWORD", secret(b"y"))
+    assert codes() == [0, 8]
+    client.put(f"{app}EXTRA", "1")
+    assert codes() == [8, 8]
+    assert "the values are not shown" in anchor(*words, "--dry-run").err
+
+
 def test_an_empty_source_is_an_error(anchor, app, prod):
     assert anchor("copy", f"{app}stagng/", prod, "--yes").code == 3
 
@@ -245,6 +351,8 @@ def test_a_large_copy_says_that_it_is_not_atomic(anchor, client, app):
         (["copy", "a/", "b/", "pool", "--all"], "cannot be combined with names"),
         (["diff", "a/", "b/", "--from", "1h"], "take one prefix"),
         (["diff", "a/"], "--from is required"),
+        (["diff", "a/", "--from", "1h", "--identity", "key"], "requires two prefixes"),
+        (["import", "file", "--exit-code"], "requires --dry-run"),
     ],
 )
 def test_prefixes_that_do_not_correspond_are_usage_errors(words, problem):

@@ -11,7 +11,6 @@ import pytest
 from anchor.cli.commands.changes.undo import parse_revisions
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
-from anchor.cli.undo.excerpts import describe_values
 from anchor.client import Key
 from tests.cli.processes import COMMAND, environment, run
 from tests.cli.undo.keys import agreeing_after, at_batch, newest, state
@@ -73,8 +72,9 @@ def test_usage_error_says_what_to_write(words, advice):
 def test_inverse_is_one_new_revision_that_can_be_undone_too(anchor, client, app, mistake):
     after = state(client, app)
     preview = anchor("undo", mistake, "--dry-run", answer=lambda: b"")
-    values = [line.split("  ")[-1] for line in preview.out.splitlines()[1:5]]
-    assert values == ["'off' -> 'on'", "'new'", "''", "(2 B, binary)"]
+    values = [line.split("  ")[-1] for line in preview.out.splitlines()[1:6]]
+    assert values[:4] == ["'off' -> 'on'", "'new'", "''", "(2 B)"]
+    assert values[4].startswith("+(binary, 2 bytes: ")
     result = anchor("undo", mistake, "--yes")
     heading, *lines = result.out.splitlines()
     assert heading.startswith(f"Undo revision {mistake} (20")
@@ -224,11 +224,3 @@ def test_prefix_deletion_suggests_a_command_that_undoes_it(endpoint, client, app
     words = shlex.split(deleted.stderr.decode())
     assert run(*words[words.index("undo") :], "--yes").returncode == 0
     assert state(client, app) == before
-
-
-def test_preview_of_long_values_shows_where_they_differ():
-    current, planned = (b"x" * 2000 + each + b"y" * 50 for each in (b"=1\n", b"=2\n"))
-    assert describe_values(current, planned) == (
-        "'...xxxxxxxxxxx=1\\nyyyyyyyyyyyyyyyyyy...' (2.0 KiB) -> "
-        "'...xxxxxxxxxxx=2\\nyyyyyyyyyyyyyyyyyy...' (2.0 KiB)"
-    )

@@ -15,7 +15,13 @@ from anchor.cli.commands.changes.diff_view import summarize, write_comparison, w
 from anchor.cli.commands.changes.history_start import note_archive, note_history_start
 from anchor.cli.commands.changes.log_view import BENCH_NAME, fold_bench, write_log
 from anchor.cli.options import value_types
-from anchor.cli.options.options import OWN, Option, switch
+from anchor.cli.options.options import (
+    COMPARISON_IDENTITY_OPTION,
+    EXIT_CODE_SWITCH,
+    OWN,
+    Option,
+    switch,
+)
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, check_prefix_pair
 from anchor.cli.remote.history import (
     ARCHIVE_OPTIONS,
@@ -26,7 +32,7 @@ from anchor.cli.remote.history import (
     prefix_of,
 )
 from anchor.cli.terminal.errors import print_note
-from anchor.cli.terminal.output import OK, write_keys
+from anchor.cli.terminal.output import DIFFERENT, OK, write_keys
 from anchor.client import Compacted
 from anchor.client.iterators import History
 from anchor.conventions.json_fields import bytes_field, metadata_fields
@@ -47,6 +53,7 @@ LOG_OPTIONS = (
 DIFF_OPTIONS = (
     point_option("from", "the old state (required with one prefix)"),
     point_option("to", "the new state (default: now)"),
+    COMPARISON_IDENTITY_OPTION,
 )
 EXACT_SWITCH = switch("exact", "treat PREFIX as one whole key")
 
@@ -90,36 +97,51 @@ def diff(client: Client, plan: RunSubcommand) -> int:
     )
     if differences.restricted:
         print_note(RESTRICTED_NOTE)
-    if not _write_for_scripts(plan, differences):
-        summary = summarize(write_differences(differences))
-        if sys.stdout.isatty():
-            print_note(
-                f"from revision {differences.from_revision} to {differences.to_revision}, {summary}"
-            )
-    return OK
+    if _is_for_scripts(plan):
+        return _exit_code(plan, _write_for_scripts(plan, differences))
+    counts = write_differences(differences)
+    if sys.stdout.isatty():
+        revisions = f"from revision {differences.from_revision} to {differences.to_revision}"
+        print_note(f"{revisions}, {summarize(counts)}")
+    return _exit_code(plan, counts.total())
 
 
 def _diff_prefixes(client: Client, plan: RunSubcommand) -> int:
     from anchor.cli.commands.load_save.environments import compare  # noqa: PLC0415 - slow to import
+    from anchor.cli.undo.secret_comparison import SecretComparison  # noqa: PLC0415 - the same
 
     first, second = map(os.fsencode, plan.operands)
-    differences = compare(client, first, second, plan.consistency)
-    if not _write_for_scripts(plan, differences):
-        summary = summarize(write_comparison(differences, first, second))
+    secrets = SecretComparison(plan.options.get("identity"))
+    differences = compare(client, first, second, plan.consistency, secrets)
+    if _is_for_scripts(plan):
+        count = _write_for_scripts(plan, (each for each, is_certain in differences if is_certain))
+    else:
+        counts = write_comparison(differences, first, second)
+        count = counts.total()
         if sys.stdout.isatty():
-            print_note(summary)
-    return OK
+            print_note(summarize(counts))
+    secrets.print_note()
+    return _exit_code(plan, count)
 
 
-def _write_for_scripts(plan: RunSubcommand, differences: Iterable[Difference]) -> bool:
-    """Write the differences if ``--json`` or ``--name-only`` is given, and return whether so."""
-    is_name_only = "--name-only" in plan.switches
+def _exit_code(plan: RunSubcommand, difference_count: int) -> int:
+    return DIFFERENT if difference_count and EXIT_CODE_SWITCH.flag in plan.switches else OK
+
+
+def _is_for_scripts(plan: RunSubcommand) -> bool:
+    return plan.as_json or "--name-only" in plan.switches
+
+
+def _write_for_scripts(plan: RunSubcommand, differences: Iterable[Difference]) -> int:
+    """Write the differences as ``--json`` and ``--name-only`` specify, and return their number."""
     if plan.as_json:
-        write_json_lines(map(_name_fields if is_name_only else difference_fields, differences))
-    elif is_name_only:
-        for difference in differences:
-            write_keys([difference.key])
-    return plan.as_json or is_name_only
+        fields = _name_fields if "--name-only" in plan.switches else difference_fields
+        return write_json_lines(map(fields, differences))
+    count = 0
+    for difference in differences:
+        write_keys([difference.key])
+        count += 1
+    return count
 
 
 def _check(line: CommandLine) -> Iterator[str]:
@@ -136,6 +158,8 @@ def _check_diff(line: CommandLine) -> Iterator[str]:
     if len(line.operands) < 2:
         if "from" not in flags.options:
             yield "diff: --from is required, as in --from 1h or --from 4711, or a second prefix"
+        if "identity" in flags.options:
+            yield "--identity: requires two prefixes; in the history, a rewritten secret differs"
     elif flags.options.keys() & {"from", "to"} or "--exact" in flags.switches:
         yield "diff: --from, --to and --exact take one prefix; two are compared as they are now"
     else:
@@ -161,27 +185,37 @@ SUBCOMMANDS = {
     "diff": Subcommand(
         diff, (0, 2),
         "Prints each key that was added, changed or removed, with a line diff of its value. With "
-        "--json, each line is an object with type, key, old and new. The exit code is 0 "
-        "whether or not keys differ. With two prefixes, the first counts as the old state, and "
-        "keys are named without their prefix (see 'help environments').",
+        "--json, each line is an object with type, key, old and new. Without --exit-code, the "
+        "exit code is 0 whether or not keys differ. With two prefixes, the first counts as the old "
+        "state, keys are named without their prefix, and two secrets count as different only if "
+        "--identity decrypts both (see 'help environments').",
         examples=("anchor.pyz diff app/ --from 1h", "anchor.pyz diff staging/shop/ prod/shop/"),
         page="history",
         options=DIFF_OPTIONS,
-        switches=(EXACT_SWITCH, switch("name-only", "print only the keys, without their values")),
+        switches=(
+            EXACT_SWITCH, EXIT_CODE_SWITCH,
+            switch("name-only", "print only the keys, without their values"),
+        ),
         check=_check_diff, is_read=True, has_prefix=True,
         is_short=True,
     ),
 }  # fmt: skip
 
 
-def write_json_lines(documents: Iterable[dict[str, object]]) -> None:
-    """Write one object per line. A terminal gets ASCII, so that nothing needs another escape."""
+def write_json_lines(documents: Iterable[dict[str, object]]) -> int:
+    """Write one object per line, and return their number.
+
+    A terminal gets ASCII, so that nothing needs another escape.
+    """
+    count = 0
     encode = json.JSONEncoder(ensure_ascii=sys.stdout.isatty(), separators=(",", ":")).encode
     try:
         for document in documents:
             sys.stdout.buffer.write(encode(document).encode() + b"\n")
+            count += 1
     finally:
         sys.stdout.buffer.flush()
+    return count
 
 
 def change_fields(change: HistoryChange) -> dict[str, object]:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.changes.diff_view import value_lines
+from anchor.cli.commands.changes.diff_view import entry_lines
 from anchor.cli.terminal.printer import write_lines
 from anchor.conventions.text import printable
 from anchor.reports.lines import Style, show_key
@@ -92,7 +92,7 @@ class _Table:
             self._revision = change.revision
             yield line
             if change.entry or change.previous:
-                for each in value_lines(change.previous, change.entry):
+                for each in entry_lines(change.previous, change.entry):
                     yield [("    ", Style.PLAIN), *each]
 
 

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import sys
 import tempfile
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from os.path import commonprefix
 from typing import TYPE_CHECKING
 
@@ -26,10 +28,13 @@ from anchor.cli.options.options import (
 )
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, check_prefix_pair
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
-from anchor.cli.terminal.output import ERROR, NOT_FOUND, USAGE
+from anchor.cli.terminal.output import ERROR, NOT_FOUND, PRECONDITION_FAILED, USAGE
+from anchor.cli.undo.clashes import new_clashes
 from anchor.cli.undo.coordination import COORDINATION_SWITCH, SkippedKeys, is_record
-from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError, differences
+from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError, State, differences
 from anchor.cli.undo.planned_import import Input, Renaming, write_input
+from anchor.client.entries import page_of
+from anchor.client.partial_listing import readable_pages
 from anchor.conventions.effects import Effect
 from anchor.conventions.json_fields import bytes_field
 from anchor.conventions.text import counted, is_encrypted, joined, printable
@@ -40,23 +45,48 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.cli.undo.plan import Plan
+    from anchor.cli.undo.secret_comparison import SecretComparison
     from anchor.client import Client, Difference, Entry
 
 _ALL_SWITCH = switch("all", "with --yes and without names, also overwrite existing keys")
+_DELETE_SWITCH = switch("allow-delete", "with --yes, delete the named keys that only TARGET has")
+_MAX_NAMED_CLASHES = 10
 
 
-class _OverwriteError(Exception):
-    """A key would be overwritten that the user has neither named nor seen."""
+class _RejectedError(Exception):
+    """The copy must not start. ``code`` is the exit code."""
+
+    def __init__(self, cause: str, advice: str, code: int) -> None:
+        super().__init__(f"{Effect.NONE.explain(cause, 'copied')}; {advice}")
+        self.code = code
+
+
+def _is_own(key: bytes, prefix: bytes, other: bytes) -> bool:
+    return not (other.startswith(prefix) and key.startswith(other))
 
 
 def _own_entries(entries: Iterable[Entry], prefix: bytes, other: bytes) -> Iterator[Entry]:
-    is_outer = other.startswith(prefix)
-    return (each for each in entries if not (is_outer and each.key.startswith(other)))
+    return (each for each in entries if _is_own(each.key, prefix, other))
 
 
-def compare(client: Client, first: bytes, second: bytes, consistency: str) -> Iterator[Difference]:
-    """Yield the names whose settings differ at one revision. Raises ClientError.
+def _permanent_names(client: Client, prefix: bytes, other: bytes) -> set[bytes]:
+    """Return the names that do not expire, as far as the user may read them."""
+    pages = readable_pages(client, "/kv", prefix, "linearizable", lambda: None)
+    return {
+        each.key.removeprefix(prefix)
+        for response, _ in pages
+        for each in page_of(response).entries
+        if _is_own(each.key, prefix, other) and each.seconds_left is None and not each.session
+    }
 
+
+def compare(
+    client: Client, first: bytes, second: bytes, consistency: str, secrets: SecretComparison
+) -> Iterator[tuple[Difference, bool]]:
+    """Yield the names whose settings differ at one revision. Raises ClientError or SecretError.
+
+    Each comes with True, or with False if it has two secrets that cannot be compared.
     Keys that expire and the records of coordination are no settings. They appear only if the other
     prefix has a setting of that name.
     """
@@ -65,8 +95,11 @@ def compare(client: Client, first: bytes, second: bytes, consistency: str) -> It
     for each in differences(_named(olds, first, second), _named(news, second, first)):
         old = each.old and replace(each.old, key=first + each.key)
         new = each.new and replace(each.new, key=second + each.key)
-        if _is_setting(old) or _is_setting(new):
-            yield replace(each, old=old, new=new)
+        if not (_is_setting(old) or _is_setting(new)):
+            continue
+        differs = new is None or new.expires or secrets.differs(each.key, old, new.value)
+        if differs is not False:
+            yield replace(each, old=old, new=new), differs is True
 
 
 def _named(entries: Iterable[Entry], prefix: bytes, other: bytes) -> Iterator[Entry]:
@@ -102,6 +135,12 @@ class _Selection:
             if self._takes(entry):
                 key = bytes_field("key", "key_encoding", entry.key)
                 yield json.dumps(key | bytes_field("value", "encoding", entry.value)).encode()
+
+    def deletions(self, deletable: set[bytes]) -> Iterator[bytes]:
+        """Yield the lines that delete the unmatched names, if they are ``deletable``."""
+        for name in (self.unmatched & deletable) - self._directories - {b""}:
+            self.unmatched.remove(name)
+            yield json.dumps(bytes_field("delete", "key_encoding", self._source + name)).encode()
 
     def _takes(self, entry: Entry) -> bool:
         name = entry.key.removeprefix(self._source)
@@ -145,38 +184,89 @@ def copy(client: Client, plan: RunSubcommand) -> int:
         return fail("copy", describe_file_error(error), ERROR)
     except (ImportFormatError, PlanFileError) as error:
         return fail("copy", str(error), ERROR)
-    except _OverwriteError as error:
-        return fail("copy", str(error), USAGE)
+    except _RejectedError as error:
+        return fail("copy", str(error), error.code)
 
 
 def _copy(client: Client, plan: RunSubcommand) -> int:
     source, target = map(os.fsencode, plan.operands[:2])
     selection = _Selection(source, plan.operands[2:])
     entries = _own_entries(client.items(selection.prefix), source, target)
-    content = ImportSource(selection.lines(entries), Findings())
+    source_names = _permanent_names(client, source, target)
+    target_names = _permanent_names(client, target, source)
+    # An empty source is probably mistyped, and would turn each name into a deletion.
+    deletable = target_names - source_names if source_names else set()
+    lines = chain(selection.lines(entries), selection.deletions(deletable))
     with tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool:
-        wanted = Input(content, Renaming(source, target), spool)
+        wanted = Input(ImportSource(lines, Findings()), Renaming(source, target), spool)
         if selection.unmatched:
             return fail("copy", _describe_unmatched(source, selection.unmatched), NOT_FOUND)
         selection.print_notes()
-        title = f"Copy {printable(show_key(source), 100)} to {printable(show_key(target), 100)}"
-        check = partial(_check_overwrite, plan)
-        return write_input(
-            client, plan, wanted, title, needs_confirmation=True, check_overwrite=check
-        )
+        title = f"Copy {_show(source)} to {_show(target)}"
+        review = partial(_review, plan, source_names, target_names)
+        return write_input(client, plan, wanted, title, needs_confirmation=True, review=review)
+
+
+def _review(
+    request: RunSubcommand, source_names: set[bytes], target_names: set[bytes], plan: Plan
+) -> list[str]:
+    """Return a line for each deletion. Raises _RejectedError if the plan is probably a mistake."""
+    source, target = map(os.fsencode, request.operands[:2])
+    written: set[bytes] = set()
+    deleted: set[bytes] = set()
+    for step in plan.steps(State.PENDING):
+        (deleted if step.value is None else written).add(step.key.removeprefix(target))
+        if step.action == "update":
+            _check_overwrite(request, step.key)
+    if deleted and YES_SWITCH.flag in request.switches:
+        _check_deletion(request, source + min(deleted), target + min(deleted))
+    _check_clashes(target, source_names | written, target_names, (target_names | written) - deleted)
+    return [
+        f"This DELETES {show_key(target + name)}, because {_show(source)} has no such name."
+        for name in sorted(deleted)
+    ]
 
 
 def _check_overwrite(plan: RunSubcommand, key: bytes) -> None:
-    """Raise _OverwriteError if a script gives no names, because its list may just be empty."""
+    """Raise _RejectedError if a script gives no names, because its list may just be empty."""
     is_unattended = YES_SWITCH.flag in plan.switches and not plan.is_dry_run
     if is_unattended and not plan.operands[2:] and _ALL_SWITCH.flag not in plan.switches:
-        cause = f"no names were given, and {printable(show_key(key), 100)} would be overwritten"
-        advice = "name the keys to copy, or pass --all"
-        raise _OverwriteError(f"{Effect.NONE.explain(cause, 'copied')}; {advice}")
+        cause = f"no names were given, and {_show(key)} would be overwritten"
+        raise _RejectedError(cause, "name the keys to copy, or pass --all", USAGE)
+
+
+def _check_deletion(plan: RunSubcommand, missing: bytes, key: bytes) -> None:
+    """A script may take its names from ``diff``, which also lists those of the target alone."""
+    if _DELETE_SWITCH.flag not in plan.switches:
+        advice = f"to delete {_show(key)}, pass {_DELETE_SWITCH.flag}"
+        raise _RejectedError(f"no key matches {_show(missing)}", advice, NOT_FOUND)
+
+
+def _check_clashes(
+    target: bytes, source: set[bytes], before: set[bytes], after: set[bytes]
+) -> None:
+    clashes = list(new_clashes(source, before, after))
+    if not clashes:
+        return
+    causes = [
+        f"{_show(target + each.name)} {each.problem} {_show(target + each.other)}"
+        for each in clashes[:_MAX_NAMED_CLASHES]
+    ]
+    if len(clashes) > _MAX_NAMED_CLASHES:
+        causes.append(counted(len(clashes) - _MAX_NAMED_CLASHES, "more name clashes", "more clash"))
+    obsolete = sorted({name for each in clashes for name in each.obsolete})
+    advice = "to include the deletion of the old keys, name the keys to copy and also: "
+    raise _RejectedError(
+        joined(causes), advice + shlex.join(map(show_key, obsolete)), PRECONDITION_FAILED
+    )
+
+
+def _show(key: bytes) -> str:
+    return printable(show_key(key), 100)
 
 
 def _describe_unmatched(source: bytes, names: set[bytes]) -> str:
-    shown = [printable(show_key(source + each), 100) for each in sorted(names)]
+    shown = [_show(source + each) for each in sorted(names)]
     reason = Effect.NONE.explain(f"no key matches {joined(shown)}", "copied")
     if all((source + each).endswith(b"/") for each in names):
         return reason
@@ -195,13 +285,19 @@ SUBCOMMANDS = {
         "SOURCE and TARGET are prefixes. Each NAME is a key below SOURCE, or a subdirectory if it "
         "ends with /. Without names, all keys are copied, but --yes then overwrites none without "
         "--all. It shows the plan and asks first, writes "
-        "only the keys that differ, and deletes nothing. Up to 128 keys and 3 MiB are one "
+        "only the keys that differ. The NAME of a key that only TARGET has deletes that key, which "
+        "with --yes needs --allow-delete. If a name would newly be both a value and a directory, "
+        "or differ from another only in case, nothing is written and the exit code is 4. "
+        "Up to 128 keys and 3 MiB are one "
         "revision, which undo takes back. It skips keys that expire, and copies an encrypted "
         "value only if that is given by its own name.",
         examples=("anchor.pyz copy staging/shop/ prod/shop/ pool features/ -m 'Release 12'",),
         page="environments",
         options=(MESSAGE_OPTION,),
-        switches=(DRY_RUN_SWITCH, YES_SWITCH, _ALL_SWITCH, COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH),
+        switches=(
+            DRY_RUN_SWITCH, YES_SWITCH, _ALL_SWITCH, _DELETE_SWITCH, COORDINATION_SWITCH,
+            ALLOW_PLAIN_SWITCH,
+        ),
         check=_check_copy, has_prefix=True, what_to_check="those keys",
     ),
 }  # fmt: skip

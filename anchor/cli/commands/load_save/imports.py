@@ -37,7 +37,9 @@ from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     ALLOW_CIPHERTEXT_SWITCH,
     ALLOW_PLAIN_SWITCH,
+    COMPARISON_IDENTITY_OPTION,
     DRY_RUN_SWITCH,
+    EXIT_CODE_SWITCH,
     KEEP_NEWLINE_SWITCH,
     MESSAGE_OPTION,
     OWN,
@@ -89,13 +91,14 @@ IMPORT_OPTIONS = (
     MESSAGE_OPTION, *RECIPIENT_OPTIONS,
     Option("encrypt", "PATTERN", value_types.patterns, OWN,
            "encrypt only the keys that match, as in '*password*'; may be repeated", "list"),
+    COMPARISON_IDENTITY_OPTION,
 )  # fmt: skip
 IMPORT_SWITCHES = (
     switch("flatten", "join nested names with /, and store lists as JSON"),
     switch("typed", "with --flatten, keep the types and names for export --typed and sync --typed"),
     switch("prune", "also delete the keys with the prefix that the input lacks"),
     *(DRY_RUN_SWITCH, YES_SWITCH, EMPTY_VALUES_SWITCH, COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH),
-    *(ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH),
+    *(ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH, EXIT_CODE_SWITCH),
 )
 
 BLOCK_BYTES = 1 << 20
@@ -346,6 +349,10 @@ def _check_import(line: CommandLine) -> Iterator[str]:
         yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {shown}/"
     if "--typed" in line.flags.switches and "--flatten" not in line.flags.switches:
         yield "--typed: requires --flatten"
+    if "--exit-code" in line.flags.switches and "--dry-run" not in line.flags.switches:
+        yield "--exit-code: requires --dry-run"
+    if "identity" in line.flags.options and "--exit-code" not in line.flags.switches:
+        yield "--identity: requires --exit-code; encrypted values are imported as they are"
     if "encrypt" in line.flags.options:
         yield from check_recipients(line)
     old = printable(given.get("strip-prefix", ""), 80)
@@ -363,7 +370,8 @@ SUBCOMMANDS = {
         "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo takes "
         "back. --prune asks first, and spares locks, schedules and expiring keys. It deletes "
         "encrypted values only if the input has some too, or with --allow-plain. With "
-        "--strip-prefix, the encrypted values that the target already has are kept.",
+        "--strip-prefix, the encrypted values that the target already has are kept. "
+        "--dry-run --exit-code tells a script whether the keys have drifted from the input.",
         examples=(
             "anchor.pyz import app.yaml --prefix app/ --flatten",
             "anchor.pyz import app.jsonl",

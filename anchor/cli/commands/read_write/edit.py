@@ -216,7 +216,8 @@ def _confirm(
         if is_secret:  # The details can quote the value.
             warning = "the edit seems to break the value's format"
         print_error(f"warning: {warning}")
-        if may_ask() and not ask("Save it anyway?"):
+        question = "Save it anyway?" + " If not, your edit is lost." * is_secret
+        if may_ask() and not ask(question):
             raise _NotSavedError("not confirmed")
 
 

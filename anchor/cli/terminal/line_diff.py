@@ -30,7 +30,7 @@ class Edit(NamedTuple):
 def hunks(old: Sequence[str], new: Sequence[str]) -> list[list[Edit]]:
     """Return the edits in order, grouped where their lines of context would touch."""
     groups: list[list[Edit]] = []
-    for edit in _edits(old, new):
+    for edit in edits(old, new):
         if groups and edit.old.start - groups[-1][-1].old.stop <= 2 * CONTEXT_LINES:
             groups[-1].append(edit)
         else:
@@ -38,7 +38,8 @@ def hunks(old: Sequence[str], new: Sequence[str]) -> list[list[Edit]]:
     return groups
 
 
-def _edits(old: Sequence[str], new: Sequence[str]) -> Iterator[Edit]:
+def edits(old: Sequence[str], new: Sequence[str]) -> Iterator[Edit]:
+    """Yield the edits in order. The items may also be the words of two lines."""
     anchors = _unique_matches(old, new) if len(old) * len(new) > _MAX_PAIRS else []
     old_start = new_start = 0
     for old_stop, new_stop in (*anchors, (len(old), len(new))):
