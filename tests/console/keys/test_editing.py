@@ -107,7 +107,7 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     press(page, "Review")
     put(node, "race/k", "theirs", query="?ttl=1h")
     press(page, "Save")
-    expect(dialog.locator(".keys-review .line")).to_contain_text(["theirs", "mine"])
+    expect(dialog.locator(".keys-review .line")).to_have_text(["base", "theirs", "theirs", "mine"])
     expect(dialog.locator("[aria-busy]")).to_have_count(0)
     press(page, "Save")
     expect(dialog.get_by_role("checkbox")).to_be_focused()
@@ -125,7 +125,8 @@ def test_a_conflict_is_shown_and_overwritten_only_on_request(tabs, node):
     expect(page.get_by_role("alert")).to_contain_text("Type one after race/")
     page.get_by_role("dialog").get_by_label("Key", exact=True).fill("race/k")
     press(page, "Create")
-    expect(page.get_by_role("alert")).to_contain_text("already exists")
+    expect(dialog).to_contain_text("This key was created")
+    expect(dialog.get_by_label("Overwrite the stored value")).not_to_be_checked()
     press(page, "Cancel")
     submit(page, "Discard")
 
@@ -160,7 +161,7 @@ def test_unsaved_edits_outlast_navigation(tabs, node):
     assert not page.evaluate(would_ask)
 
 
-def test_a_write_whose_response_was_lost_can_be_repeated(tabs, node):
+def test_a_write_whose_response_was_lost_is_applied_once(tabs, node):
     def lose_response(route):
         route.fetch()
         route.abort()
@@ -176,7 +177,7 @@ def test_a_write_whose_response_was_lost_can_be_repeated(tabs, node):
     press(page, "Review")
     press(page, "Save")
     expect(page.get_by_role("dialog")).to_contain_text("may or may not")
-    submit(page, "Save")
+    expect(page.get_by_role("dialog")).to_have_count(0)
     assert value_of(node, "lost/k") == b"\xfe\r"
     expect(page.locator(".keys-facts")).to_contain_text("version 2")
 
@@ -221,7 +222,7 @@ def test_another_clients_change_is_shown_in_the_editor_with_its_author(tabs, nod
     editor(page).fill("mine")
     put(node, "live/k", "theirs")
     expect(page.get_by_role("dialog")).to_contain_text("This key was changed by 127.0.0.1")
-    expect(page.get_by_role("dialog").locator("td .line")).to_contain_text(["theirs", "mine"])
+    expect(page.get_by_role("dialog").locator("td .line")).to_have_text(["base", "theirs"])
     expect(editor(page)).to_have_value("mine")
 
 

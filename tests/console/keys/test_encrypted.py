@@ -65,7 +65,7 @@ def test_a_key_that_is_encrypted_during_an_edit_needs_consent(tabs, node):
     start_editing(page, key)
     editor(page).fill("hunter2")
     put(node, key, ENCRYPTED)
-    expect(page.get_by_role("alert")).to_contain_text("This key was changed")
+    expect(page.get_by_role("dialog")).to_contain_text("This key was changed")
     press(page, "Review")
     page.get_by_label("Overwrite the stored value").check()
     expect_question(page)

@@ -41,6 +41,7 @@ PATHS = {  # the longest path that matches decides
     "tests/console/people/test_story.py": SYSTEM,
     "tests/console/test_access_effect.py": SYSTEM,
     "tests/console/test_buttons_access.py": SYSTEM,
+    "tests/console/test_buttons_editors.py": SYSTEM,
     "tests/console/test_buttons_history.py": SYSTEM,
     "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,

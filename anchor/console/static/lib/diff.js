@@ -5,6 +5,8 @@ import { hexDump, indentJson, inspectValue, isEncrypted } from "./values.js";
 const CONTEXT_LINES = 3;
 const MAX_EDITS = 1000; // beyond these two, the differing middle is shown as replaced
 const MAX_STEPS = 5_000_000;
+const MAX_WORD_EDITS = 100; // the same within one line
+const WORD = /[\p{L}\p{M}\p{N}_]{1,24}|./gsu;
 
 /**
  * @typedef {object} Row
@@ -15,7 +17,7 @@ const MAX_STEPS = 5_000_000;
  */
 
 /** Compare two values, either of which may be null. Return the `format` compared and the `rows`. */
-export function diffValues(oldBytes, newBytes) {
+export function diffValues(oldBytes, newBytes, { mayIndent = true } = {}) {
   if (isEncrypted(oldBytes) || isEncrypted(newBytes)) {
     return { format: "encrypted", rows: diffLines(...encryptionLabels(oldBytes, newBytes)) };
   }
@@ -29,7 +31,7 @@ export function diffValues(oldBytes, newBytes) {
   let format = "text";
   // JSON that already has lines is compared as it is, so that the line numbers are the editor's.
   const isCompact = texts.some((text) => text && !text.trim().includes("\n"));
-  if (isCompact && kinds.every((kind) => kind === "json")) {
+  if (mayIndent && isCompact && kinds.every((kind) => kind === "json")) {
     const indented = texts.map((text) => text && indentJson(text));
     if (indented[0] !== indented[1]) [texts, format] = [indented, "json"];
   }
@@ -71,6 +73,20 @@ export function diffLines(before, after) {
   return rows;
 }
 
+/** Split two lines into arrays of texts that are, in turn, changed and common. */
+export function diffWords(...lines) {
+  const words = lines.map((line) => line.match(WORD) ?? []);
+  const runs = commonRuns(...words, MAX_WORD_EDITS);
+  return words.map((side, index) => {
+    let end = 0;
+    return runs.flatMap((run) => {
+      const changed = side.slice(end, run[index]);
+      end = run[index] + run[2];
+      return [changed.join(""), side.slice(run[index], end).join("")];
+    });
+  });
+}
+
 /** Return how many items two arrays or strings share at their start, and then at their end. */
 export function commonEnds(left, right) {
   const shorter = Math.min(left.length, right.length);
@@ -81,18 +97,18 @@ export function commonEnds(left, right) {
 }
 
 /** Return `[x, y, length]` for each run of common lines. The last one reaches both ends. */
-function commonRuns(before, after) {
+function commonRuns(before, after, maxEdits = MAX_EDITS) {
   const [head, tail] = commonEnds(before, after);
   const [endX, endY] = [before.length - tail, after.length - tail];
-  const middle = shortestPath(before.slice(head, endX), after.slice(head, endY));
+  const middle = shortestPath(before.slice(head, endX), after.slice(head, endY), maxEdits);
   const shifted = middle.map(([x, y, length]) => [x + head, y + head, length]);
   return [[0, 0, head], ...shifted, [endX, endY, tail]];
 }
 
-function shortestPath(before, after) {
+function shortestPath(before, after, maxEdits) {
   const furthest = new Map([[1, { x: 0, runs: null }]]); // by diagonal, which is x - y
   let steps = 0;
-  for (let edits = 0; edits <= MAX_EDITS && steps < MAX_STEPS; edits++) {
+  for (let edits = 0; edits <= maxEdits && steps < MAX_STEPS; edits++) {
     for (let diagonal = -edits; diagonal <= edits; diagonal += 2) {
       const [left, above] = [furthest.get(diagonal - 1), furthest.get(diagonal + 1)];
       const inserts = diagonal === -edits || (diagonal !== edits && left.x < above.x);

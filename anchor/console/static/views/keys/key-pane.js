@@ -33,7 +33,7 @@ export function showKey(container, key, context) {
       value.show(loaded.bytes);
     }
     [entry, failure] = [loaded, null];
-    notifyEditor?.(entry, change);
+    notifyEditor?.(entry);
     draw();
   }
 

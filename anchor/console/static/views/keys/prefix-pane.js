@@ -16,6 +16,8 @@ import { loadListing } from "./settings/listing.js";
 import { settingsTable } from "./settings/table.js";
 import { SEPARATOR } from "./tree.js";
 
+let last = {}; // the filter and the ticks of the latest table, for a return from one of its keys
+
 /**
  * Show a prefix in `container`, compared with the prefix `context.other` unless that is empty.
  * Return `changed(keys)` and `reload()` to keep it up to date.
@@ -23,8 +25,11 @@ import { SEPARATOR } from "./tree.js";
 export function showPrefix(container, prefix, context) {
   const { user, signal, other, setBrowsing } = context;
   const prefixes = other ? [prefix, other] : [prefix];
-  const render = other ? comparisonTable(draw) : settingsTable;
-  const search = searchInput("Filter by name or value", { oninput: draw });
+  const identity = JSON.stringify([user.name, prefixes]);
+  if (last.identity !== identity) last = { identity, filter: "", ticks: new Set() };
+  const kept = last;
+  const render = other ? comparisonTable(draw, kept.ticks) : settingsTable(draw, signal);
+  const search = searchInput("Filter by name or value", { value: kept.filter, oninput: draw });
   const [tools, body] = [h(".row"), h(".settings-body", loadingState())];
   let listings = null;
   let failure = null;
@@ -48,6 +53,7 @@ export function showPrefix(container, prefix, context) {
       return;
     }
     const filter = search.querySelector("input").value;
+    kept.filter = filter;
     const { summary, controls, remark, content } = render(listings, filter, context);
     const stale = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;
     const title = filter ? "No matching keys in this table" : "No keys";
@@ -112,7 +118,7 @@ function gaps({ prefix, entries, next }, user) {
   return [
     next !== null && notice("warn", "This table is incomplete. It has the first " +
       `${plural(entries.size, "key")} of ${spell(prefix)}, up to ${spell(next)}, and the filter ` +
-      "searches only those. Open a longer prefix, or use the search of all keys."),
+      "searches only those. Open a longer prefix to see the rest."),
     !user.mayReadPrefix(bytesOf(prefix)) &&
       notice("info", `This table has only the keys of ${spell(prefix)} that you may read.`),
   ];

@@ -1,7 +1,7 @@
 // The requests of the Keys view. Writes are transactions, which carry any key and a condition.
 
-import { getJson, requestJson } from "../../lib/api.js";
-import { percentEncode, toBytes } from "../../lib/bytes.js";
+import { getJson } from "../../lib/api.js";
+import { toBytes } from "../../lib/bytes.js";
 import { bytesOf, fromBytes, fromJson, keyFields } from "../../lib/keys.js";
 
 /**
@@ -48,9 +48,10 @@ export async function readKey(key, signal) {
   }
 }
 
-/** Return the change of a key at a revision, or null if the history no longer has it. */
+/** Return a key's change at a revision, or else its last, or null if the history lacks it. */
 export async function readChange(key, revision, signal) {
-  const query = { key: bytesOf(key), since: revision - 1, until: revision };
+  const range = revision ? { since: revision - 1, until: revision } : { order: "desc", limit: 1 };
+  const query = { key: bytesOf(key), ...range };
   try {
     return (await getJson("/history", { query, signal })).changes[0] ?? null;
   } catch (error) {
@@ -60,32 +61,19 @@ export async function readChange(key, revision, signal) {
 }
 
 /**
- * Write a key if it is still `base`, an Entry or null. `lifetime` has `ttl`, `keep_ttl` or neither.
- * Return whether it `succeeded`, and the `revision` or else the `current` Entry.
- */
-export function writeKey(key, base, bytes, lifetime, message) {
-  return ifUnchanged(key, base, put(key, bytes, lifetime), message);
-}
-
-/**
  * Store the `bytes` of each `key`, or delete it for null, if every key is still its `base`. A key
- * keeps its TTL or session. The result is that of `writeKey`, but `current` is an array.
+ * keeps its TTL or session unless it has a `lifetime`. `send(json)` sends the transaction.
+ * Return whether it `succeeded`, and the `revision` or else the `current` Entry of each key.
  */
-export async function writeKeys(changes, message) {
-  const write = ({ key, base, bytes }) =>
-    bytes ? put(key, bytes, base?.ends && { keep_ttl: true }) : keyFields("delete", key);
-  const { succeeded, revision, results } = await transact({
+export async function writeKeys(changes, send) {
+  const write = ({ key, base, bytes, lifetime = base?.ends && { keep_ttl: true } }) =>
+    bytes ? put(key, bytes, lifetime) : keyFields("delete", key);
+  const { succeeded, revision, results } = await send({
     if: changes.map(({ key, base }) => isStill(key, base)),
     then: changes.map(write),
     else: changes.map(({ key }) => keyFields("get", key)),
-  }, message);
+  });
   return succeeded ? { succeeded, revision } : { succeeded, current: results.map(toEntry) };
-}
-
-async function ifUnchanged(key, base, operation, message) {
-  const json = { if: [isStill(key, base)], then: [operation], else: [keyFields("get", key)] };
-  const { succeeded, revision, results } = await transact(json, message);
-  return succeeded ? { succeeded, revision } : { succeeded, current: toEntry(results[0]) };
 }
 
 function isStill(key, base) {
@@ -95,10 +83,6 @@ function isStill(key, base) {
 function put(key, bytes, lifetime) {
   const value = { value: btoa(fromBytes(bytes)), encoding: "base64" };
   return { ...keyFields("put", key), ...value, ...lifetime };
-}
-
-function transact(json, message) {
-  return requestJson("POST", "/txn", { json, headers: { "X-Message": percentEncode(message) } });
 }
 
 function toEntry({ value, ...fields }) {

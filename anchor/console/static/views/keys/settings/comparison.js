@@ -8,9 +8,9 @@ import { table } from "../../../components/table.js";
 import { h } from "../../../lib/dom.js";
 import { plural } from "../../../lib/format.js";
 import { bytesOf, spell } from "../../../lib/keys.js";
+import { exceededLimit, saveDialog } from "../saving.js";
 import { isAbridged, nameLink, valueCell } from "./cells.js";
-import { compare, matches } from "./listing.js";
-import { exceededLimit, saveDialog } from "./saving.js";
+import { clashes, compare, matches } from "./listing.js";
 
 const STATES = {
   different: ["Differs", "warn"],
@@ -21,10 +21,9 @@ const STATES = {
   same: ["Same"],
 };
 
-/** Return a function like `settingsTable` for two Listings. It keeps the ticks between calls. */
-export function comparisonTable(redraw) {
+/** Return a function like `settingsTable` for two Listings. `ticks` is a Set that it fills. */
+export function comparisonTable(redraw, ticks) {
   // A tick is for the versions that the user saw, so a row loses it when one of them changes.
-  const ticks = new Set();
   const idOf = ({ name, from, to }) => `${from?.mod_index}:${to?.mod_index}:${name}`;
   const isTicked = (row) => ticks.has(idOf(row));
 
@@ -39,16 +38,24 @@ export function comparisonTable(redraw) {
 
   return ([source, target], filter, context) => {
     const all = compare(source, target, context.user);
+    const ids = new Set(all.map(idOf));
+    for (const id of ticks) if (!ids.has(id)) ticks.delete(id);
     const rows = all.filter(({ name, from, to }) => matches(filter, name, from, to));
     const [fromName, toName] = [spell(source.prefix), spell(target.prefix)];
-    const changes = all.filter(isTicked).map(({ name, from: { bytes }, to }) =>
-      ({ key: target.prefix + name, base: to, initial: bytes, bytes }));
-    const keys = changes.length ? plural(changes.length, "key") : "keys";
-    const copy = () => saveDialog({
-      title: `Copy from ${fromName} to ${toName}`,
-      saveLabel: `Copy to ${toName}`,
-      rows: () => changes,
-    }, context);
+    const changes = all.filter(isTicked).map(({ name, from, to }) =>
+      ({ key: target.prefix + name, base: to, initial: from?.bytes, bytes: from?.bytes ?? null }));
+    const label = describeCopy(changes, toName);
+    const copy = () => {
+      const copies = changes.map((change) => ({ ...change })); // the dialog modifies them
+      saveDialog({
+        title: `Copy from ${fromName} to ${toName}`,
+        saveLabel: `${changes.every(({ bytes }) => bytes) ? "Copy to" : "Change"} ${toName}`,
+        start: "review",
+        rows: () => copies,
+        warnings: (sent) => clashes(target, sent),
+        onSaved: () => ticks.clear(),
+      }, context);
+    };
     const side = (word, { prefix }, field) => ({
       label: [`${word} `, h("strong.mono", spell(prefix))],
       cell: (row) => sideCell(row[field], context.user.mayRead(bytesOf(prefix + row.name))),
@@ -56,21 +63,27 @@ export function comparisonTable(redraw) {
     const plain = rows.filter((row) => row.mayCopy && !row.isSecret);
     const columns = [
       { label: tickBox("Tick all except secrets", plain),
-        cell: (row) => row.mayCopy && tickBox(`Copy ${spell(row.name)}`, [row]) },
+        cell: (row) => (row.mayCopy || row.mayDelete) &&
+          tickBox(`${row.mayCopy ? "Copy" : "Delete"} ${spell(row.name)}`, [row]) },
       { label: "Name", cell: (row) => nameLink((row.from ? source : target).prefix, row.name) },
       side("From", source, "from"),
       side("→ To", target, "to"),
-      { label: "Result", cell: (row) => resultCell(row, fromName, toName) },
+      { label: "Result", cell: (row) => (row.mayDelete && isTicked(row)
+        ? badge("To delete", "bad") : resultCell(row, fromName, toName)) },
     ];
     const rowProps = (row) => ({ class: [row.state, isTicked(row) && "ticked"] });
-    const mayCopy = all.some((row) => row.mayCopy);
+    const mayCopy = all.some((row) => row.mayCopy || row.mayDelete);
     const problem = exceededLimit(changes);
     const disabled = !changes.length || Boolean(problem);
     return {
       summary: summarize(all),
-      controls: mayCopy && button(`Copy ${keys} to ${toName}`,
+      controls: mayCopy && button(label,
         { key: "copy", kind: "primary", disabled, onclick: copy }),
-      remark: problem ? notice("bad", problem) : !mayCopy && readOnlyRemark(target, context.user),
+      remark: [
+        problem ? notice("bad", problem) : clashes(target, changes).map(warn),
+        !mayCopy && readOnlyRemark(target, context.user),
+        [source, target].map((listing) => emptyRemark(listing, context.user)),
+      ],
       content: rows.length > 0 &&
         table({ label: "Comparison", columns, rows, key: (row) => row.name, rowProps }),
     };
@@ -83,6 +96,23 @@ function summarize(rows) {
     const { length } = rows.filter((row) => row.state === state);
     return length ? `${length} ${words[state] ?? label.toLowerCase()}` : [];
   }).join(" · ");
+}
+
+function describeCopy(changes, toName) {
+  const deleted = changes.filter(({ bytes }) => !bytes).length;
+  const copied = changes.length - deleted;
+  if (!deleted) return `Copy ${copied ? plural(copied, "key") : "keys"} to ${toName}`;
+  if (!copied) return `Delete ${plural(deleted, "key")} in ${toName}`;
+  return `Copy ${plural(copied, "key")} and delete ${deleted} in ${toName}`;
+}
+
+function warn(text) {
+  return notice("warn", text);
+}
+
+function emptyRemark({ prefix, entries }, user) {
+  return !entries.size && user.mayReadPrefix(bytesOf(prefix)) &&
+    warn(`${spell(prefix)} has no keys. Check its spelling, unless it is meant to be new.`);
 }
 
 function readOnlyRemark({ prefix }, user) {

@@ -1,4 +1,4 @@
-// The table as a form. Each row is a Change (saving.js), and the rows that differ are saved.
+// The table as a form. Each row is a Change (../saving.js), and the rows that differ are saved.
 
 import { button, input, searchInput } from "../../../components/controls.js";
 import { InputError, dialog } from "../../../components/dialog.js";
@@ -8,22 +8,24 @@ import { plural } from "../../../lib/format.js";
 import { bytesOf, parseSpelling, spell } from "../../../lib/keys.js";
 import { isEncrypted } from "../../../lib/values.js";
 import { fromDraft, toDraft } from "../notation.js";
-import { secretNotice, submitOnCtrlEnter } from "../review.js";
+import { hasConflict, secretNotice, submitOnCtrlEnter } from "../review.js";
+import { MAX_CHANGES, isChanged, saveDialog } from "../saving.js";
 import { describeWhitespace } from "../value.js";
 import { valueField } from "../value-field.js";
 import { valueCell } from "./cells.js";
-import { describe, matches } from "./listing.js";
-import { MAX_CHANGES, isChanged, saveDialog } from "./saving.js";
+import { clashes, describe, matches } from "./listing.js";
 
 const MAX_INLINE_BYTES = 2000;
 
 /** Edit the entries of a Listing, starting with those that match a filter. */
-export function editSettings({ prefix, entries, next }, filter, context) {
+export function editSettings(listing, filter, context) {
+  const { prefix, entries, next } = listing;
   const list = h(".settings-rows");
   const count = h("span.small.muted", { role: "status" });
   const rows = [];
   const nameOf = (row) => row.key.slice(prefix.length);
   const isBlank = (row) => row.isNew && !nameOf(row) && !row.bytes?.length;
+  const isUnsaved = () => rows.some((row) => isChanged(row) && !isBlank(row));
 
   function addRow(fields) {
     const row = { ...fields, initial: fields.bytes, element: h(".settings-row") };
@@ -78,8 +80,8 @@ export function editSettings({ prefix, entries, next }, filter, context) {
     const hint = describeWhitespace(draft.text);
     return [
       h("textarea.input.mono", { "aria-label": `Value of ${name}`, value: draft.text, oninput,
-        rows: Math.min(6, draft.text.split("\n").length), placeholder: "empty",
-        spellcheck: "false", autocapitalize: "off" }),
+        onkeydown: submitOnEnter, rows: Math.min(6, draft.text.split("\n").length),
+        placeholder: "empty", spellcheck: "false", autocapitalize: "off" }),
       hint && h("p.field-hint", hint),
     ];
   }
@@ -94,27 +96,12 @@ export function editSettings({ prefix, entries, next }, filter, context) {
       add.focus();
     };
     return [
-      row.bytes && action(`Open ${name} in the editor`, "edit", "open", () => openValue(row)),
+      row.bytes && action(`Open ${name} in the editor`, "edit", "open",
+        () => openValue(row, (bytes) => setValue(row, bytes))),
       isChanged(row) && !row.isNew
         ? action(`Revert ${name}`, "undo", "last", () => setValue(row, row.base?.bytes ?? null))
         : action(`Remove ${name}`, "trash", "last", row.isNew ? drop : () => setValue(row, null)),
     ];
-  }
-
-  function openValue(row) {
-    const isSecret = () => isEncrypted(row.initial) || isEncrypted(row.base?.bytes);
-    const value = valueField(row.bytes, { autofocus: true, currentKey: () => row.key, isSecret });
-    let isDirty = false;
-    dialog({
-      title: `Edit ${spell(row.key)}`,
-      body: [isSecret() && secretNotice(), h(".keys-steps", value.element)],
-      confirmLabel: "Done",
-      fullscreen: true,
-      action: () => setValue(row, value.read()),
-      isUnsaved: () => isDirty,
-    });
-    value.element.addEventListener("input", () => (isDirty = true));
-    submitOnCtrlEnter(value.element.closest("form"));
   }
 
   /** Rows stay while they are edited, even if they no longer match. */
@@ -136,7 +123,9 @@ export function editSettings({ prefix, entries, next }, filter, context) {
 
   /** The review may have changed any row. Show them all again, and focus one. */
   function resume(wanted) {
-    for (const row of rows.filter((each) => each.seen !== undefined)) setValue(row, row.bytes);
+    for (const row of rows.filter((each) => hasConflict(each) || isChanged(each))) {
+      setValue(row, row.bytes);
+    }
     if (wanted) wanted.element.hidden = false;
     (wanted?.element ?? search).querySelector("textarea, input, button").focus();
   }
@@ -156,6 +145,32 @@ export function editSettings({ prefix, entries, next }, filter, context) {
     title: `Edit ${spell(prefix)}`,
     saveLabel: "Save",
     rows: () => rows.filter((row) => !isBlank(row)),
-    editor: { element, validate, resume },
+    warnings: (changes) => clashes(listing, changes),
+    editor: { element, read: validate, resume, isUnsaved },
   }, context);
+}
+
+function openValue(row, onDone) {
+  const isSecret = () => isEncrypted(row.initial) || isEncrypted(row.base?.bytes);
+  const value = valueField(row.bytes, { autofocus: true, currentKey: () => row.key, isSecret });
+  let isDirty = false;
+  dialog({
+    title: `Edit ${spell(row.key)}`,
+    body: [isSecret() && secretNotice(), h(".keys-steps", value.element)],
+    confirmLabel: "Done",
+    fullscreen: true,
+    action: () => onDone(value.read()),
+    isUnsaved: () => isDirty,
+  });
+  value.element.addEventListener("input", () => (isDirty = true));
+  submitOnCtrlEnter(value.element.closest("form"));
+}
+
+/** Enter adds a line only with Shift, or in a value that has several. */
+function submitOnEnter(event) {
+  const { currentTarget: area, key, shiftKey, ctrlKey, metaKey, isComposing } = event;
+  const isPlainEnter = key === "Enter" && !(shiftKey || ctrlKey || metaKey || isComposing);
+  if (!isPlainEnter || area.value.trim().includes("\n")) return;
+  event.preventDefault();
+  area.form.requestSubmit();
 }

@@ -50,7 +50,36 @@ function whyFixed({ key, ends }, text) {
 /** Return whether a name, or the text of one of the values, contains the filter in any case. */
 export function matches(filter, name, ...values) {
   const texts = [spell(name), ...values.map((value) => value?.text ?? "")];
-  return !filter || texts.some((text) => text.toLowerCase().includes(filter.toLowerCase()));
+  const wanted = filter.trim().toLowerCase();
+  return !wanted || texts.some((text) => text.toLowerCase().includes(wanted));
+}
+
+/**
+ * Return warnings about the keys that Changes add to a Listing, and that would then clash with
+ * others. `sync` cannot write a file and a folder of one name, and `exec` ignores case.
+ */
+export function clashes({ entries }, changes) {
+  const before = new Set([...entries.values()].map(({ key }) => key));
+  const after = new Set(before);
+  for (const { key, bytes } of changes) after[bytes ? "add" : "delete"](key);
+  const others = new Set(after);
+  return [...after].filter((key) => !before.has(key)).flatMap((key) => {
+    others.delete(key);
+    const other = [...others].find((each) => whyClashes(key, each));
+    if (!other) return [];
+    others.delete(other); // One warning is enough for a folder with many new keys.
+    const advice = before.has(other) ? `Include the deletion of ${spell(other)}` : "Keep only one";
+    return `${spell(key)} and ${spell(other)} ${whyClashes(key, other)}. ${advice}.`;
+  });
+}
+
+function whyClashes(left, right) {
+  if (left.startsWith(`${right}/`) || right.startsWith(`${left}/`)) {
+    return "would make one name both a value and a folder, which sync cannot write";
+  }
+  const fold = (key) => key.replace(/[a-z]+/g, (letters) => letters.toUpperCase());
+  const isTwin = left.length === right.length && fold(left) === fold(right);
+  return isTwin && "differ only in case, so exec cannot make variables of both";
 }
 
 /**
@@ -65,7 +94,8 @@ export function compare(source, target, user) {
     const differs = ["different", "new", "encrypted"].includes(state);
     const isWritable = user.mayWrite(bytesOf(target.prefix + name)) && !from?.fixed && !to?.fixed;
     const isSecret = Boolean(from?.isSecret || to?.isSecret);
-    return { name, from, to, state, isSecret, mayCopy: differs && isWritable };
+    const [mayCopy, mayDelete] = [differs && isWritable, state === "extra" && isWritable];
+    return { name, from, to, state, isSecret, mayCopy, mayDelete };
   });
   const rank = ({ state }) => ({ extra: 1, unknown: 2, same: 3 })[state] ?? 0;
   return rows.sort((left, right) => rank(left) - rank(right));
