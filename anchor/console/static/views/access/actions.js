@@ -6,13 +6,13 @@ import { checkbox, field, input } from "../../components/controls.js";
 import { InputError, dialog } from "../../components/dialog.js";
 import { command, notice } from "../../components/display.js";
 import { toast } from "../../components/toast.js";
-import { writeDialog } from "../../components/write-dialog.js";
 import { getJson, request, requestJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { permissionsEditor } from "./editor.js";
 import { confirmEffect, planOf } from "./effect.js";
 import { NO_PERMISSIONS } from "./grants.js";
+import { writeDialog } from "./write-dialog.js";
 
 const USER_NAME = /^[\p{L}\p{N}_]/u; // The node checks the rest. This keeps ".." out of a path.
 const LIFETIME = /^([\d.]+[a-z]+)+$/; // The node would take a bare number as seconds.

@@ -1,13 +1,12 @@
 // The dialog that breaks a lock, or removes a waiter from its queue.
 
-import { InputError } from "../../components/dialog.js";
+import { confirm, InputError } from "../../components/dialog.js";
+import { transact } from "../../components/outcome.js";
 import { toast } from "../../components/toast.js";
-import { writeDialog } from "../../components/write-dialog.js";
 import { messageField } from "../../components/writing.js";
 import { h } from "../../lib/dom.js";
 import { nothingWas } from "../../lib/effects.js";
-import { spell } from "../../lib/keys.js";
-import { isQueued, removeEntry } from "./requests.js";
+import { keyFields, spell } from "../../lib/keys.js";
 
 const BREAK = {
   title: "Break this lock?",
@@ -27,20 +26,25 @@ const REMOVE = {
 };
 
 /** Ask for confirmation and delete the entry's key. Resolve to whether that was done. */
-export async function askToRemove(lock, entry, client) {
+export function askToRemove(lock, entry, client) {
   const { title, confirmLabel, verb, effect, done } = entry.position ? REMOVE : BREAK;
-  const message = messageField();
+  const [message, status] = [messageField(), h("div")];
   const body = [
     h("p", h("strong", client), ` ${verb} `, h("code", spell(lock.name)), "."),
     h("p", `${effect} This cannot be undone.`),
     message.element,
+    status,
   ];
-  async function write() {
-    if (await removeEntry(entry, message.read())) return;
-    throw new InputError(`This client has left the queue, so ${nothingWas("changed")}.`);
+  const json = {
+    if: [{ ...keyFields("key", entry.key), create_revision: entry.token }],
+    then: [keyFields("delete", entry.key)],
+  };
+  async function action(unlessCancelled) {
+    const { succeeded } = await transact(json, message.read(), status, unlessCancelled);
+    if (!succeeded) {
+      throw new InputError(`This client has left the queue, so ${nothingWas("changed")}.`);
+    }
+    toast(done);
   }
-  const wasMade = async () => !(await isQueued(entry));
-  const isRemoved = await writeDialog({ title, confirmLabel, body, danger: true, write, wasMade });
-  if (isRemoved) toast(done);
-  return isRemoved;
+  return confirm({ title, confirmLabel, body, action, isUnsaved: () => message.read() !== "" });
 }

@@ -1,8 +1,7 @@
-// Reads locks and sessions, and removes an entry from a lock's queue.
+// Reads locks and sessions.
 
-import { getJson, requestJson } from "../../lib/api.js";
-import { percentEncode } from "../../lib/bytes.js";
-import { bytesOf, fromJson, keyFields } from "../../lib/keys.js";
+import { getJson } from "../../lib/api.js";
+import { bytesOf, fromJson } from "../../lib/keys.js";
 import { deadlineAfter } from "./parts.js";
 
 const LOCKS_PER_PAGE = 50;
@@ -74,20 +73,4 @@ export async function describeSessions(numbers, known, signal) {
     described.set(number, listed.get(number) ?? null);
   }
   return described;
-}
-
-/** Return whether an entry is still in its queue. */
-export async function isQueued(entry) {
-  return (await requestJson("POST", "/txn", { json: { if: [sameEntry(entry)] } })).succeeded;
-}
-
-function sameEntry({ key, token }) {
-  return { ...keyFields("key", key), create_revision: token };
-}
-
-/** Delete an entry's key unless it was created anew. Return whether it was deleted. */
-export async function removeEntry(entry, message) {
-  const json = { if: [sameEntry(entry)], then: [keyFields("delete", entry.key)] };
-  const headers = { "X-Message": percentEncode(message) };
-  return (await requestJson("POST", "/txn", { json, headers })).succeeded;
 }

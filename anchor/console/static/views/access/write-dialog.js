@@ -1,11 +1,12 @@
 // A dialog that sends one write, and finds out its outcome if the response is lost.
+// The routes for users take no Idempotency-Key, so it reads the result instead of repeating.
 
-import { h, patch } from "../lib/dom.js";
-import { IN_DOUBT } from "../lib/effects.js";
-import { sentence } from "../lib/format.js";
-import { sleep } from "../lib/schedule.js";
-import { InputError, dialog } from "./dialog.js";
-import { notice } from "./display.js";
+import { InputError, dialog } from "../../components/dialog.js";
+import { notice } from "../../components/display.js";
+import { h, patch } from "../../lib/dom.js";
+import { IN_DOUBT } from "../../lib/effects.js";
+import { sentence } from "../../lib/format.js";
+import { sleep } from "../../lib/schedule.js";
 
 const RETRY_MS = 1000;
 
