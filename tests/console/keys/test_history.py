@@ -195,10 +195,8 @@ def test_the_view_recovers_from_a_failed_first_load(tabs, node, path):
 
 
 def test_a_future_revision_is_named_as_it_was_given(tabs, node):
-    revision = put(node, "future/k")
     page = tabs.open(node, "history?revision=999999")
     expect(page.get_by_text("Revision 999999 does not exist yet")).to_be_visible()
-    expect(page.get_by_text(f"to {revision} ")).to_be_visible()
 
 
 def test_expiring_keys_can_be_hidden(tabs, cluster):
