@@ -194,6 +194,22 @@ def test_the_view_recovers_from_a_failed_first_load(tabs, node, path):
     expect(page.locator(".history-change")).to_contain_text("recover/k")
 
 
+def test_the_view_recovers_if_its_code_could_not_be_loaded(tabs, node):
+    put(node, "recover/code")
+    page = tabs.blank(node)
+    page.route("**/views/history/index.js", lambda route: route.abort())
+    page.goto(f"{origin(node)}/ui/#/locks")
+    expect(page.get_by_role("heading", level=1)).to_be_visible()
+    page.route("**/whoami", lambda route: route.abort())
+    go(page, "history")
+    expect(page.get_by_text("This view could not be loaded")).to_be_visible()
+    expect(page.get_by_role("alert")).to_contain_text("is not responding")
+    page.wait_for_event("requestfailed", lambda request: request.url.endswith("/whoami"))
+    page.unroute_all()
+    expect(page.locator(".history-entry").first).to_contain_text("recover/code")
+    assert "views/history/index.js" in tabs.problems.pop()
+
+
 def test_a_future_revision_is_named_as_it_was_given(tabs, node):
     page = tabs.open(node, "history?revision=999999")
     expect(page.get_by_text("Revision 999999 does not exist yet")).to_be_visible()

@@ -3,8 +3,10 @@
 import { button } from "../components/controls.js";
 import { closeDialogs } from "../components/dialog.js";
 import { emptyState } from "../components/states.js";
+import { getJson } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { currentRoute, href } from "../lib/links.js";
+import { poll } from "../lib/schedule.js";
 import { VIEWS, loadView, preloadViews } from "./views.js";
 
 /**
@@ -73,6 +75,7 @@ export class Router {
     } catch (error) {
       root.replaceChildren(notLoaded());
       reportError(error);
+      reloadAfterOutage(signal);
     }
     preloadViews();
   }
@@ -101,6 +104,13 @@ export class Router {
 function forbidden() {
   const text = "Your token does not allow this view. An administrator can grant the permission.";
   return emptyState({ icon: "lock", title: "Permission needed", text });
+}
+
+/** A browser does not fetch a module again that has failed, until the page is reloaded. */
+function reloadAfterOutage(signal) {
+  let wasDown = false;
+  const check = () => getJson("/whoami", { signal }).then(() => wasDown && location.reload());
+  poll(check, { intervalMs: 1000, signal, onError: () => (wasDown = true) });
 }
 
 function notLoaded() {
