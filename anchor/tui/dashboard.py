@@ -183,6 +183,9 @@ class Dashboard(ViewContext):
         """Handle text that arrives while nothing takes text."""
         if pasted.text.startswith(":"):
             self._prompt.open(pasted.text[1:])
+        elif pasted.may_be_typed and pasted.text.startswith("/"):
+            self.press("/")
+            self._views[self._screen].press(Paste(pasted.text[1:]))
         elif pasted.may_be_typed and len(pasted.text) <= MAX_HASTY_KEYS:
             for key in pasted.text:
                 self.press(key)

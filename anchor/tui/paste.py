@@ -3,7 +3,8 @@
 Most terminals bracket a paste with two markers once they are asked to (xterm's mode 2004). The
 others send it like typed keys, so there a paste is recognized by its speed: several different
 characters are waiting at once. If a slow connection makes typing look like that, the text is still
-inserted, and only Enter has to be pressed again.
+inserted, and only Enter has to be pressed again. A single line with a key such as Backspace, Esc or
+Ctrl-S always counts as typed.
 """
 
 from __future__ import annotations
@@ -19,8 +20,7 @@ START, END = "\x1b[200~", "\x1b[201~"
 
 _QUIET_SECONDS = 0.05
 _LOST_END_SECONDS = 2.0
-_MAX_TYPED_KEYS = 8
-"""Up to so many waiting keys count as typed if one of them is a key such as Esc or Backspace."""
+_EDITING_KEY = re.compile(r"[\0-\x08\x0b\x0c\x0e-\x1f\x7f]|\t\Z")
 
 
 class Paste(str):
@@ -49,8 +49,9 @@ def is_paste(codes: Sequence[int]) -> bool:
     text = text_of(codes)
     if START in text:
         return True
-    is_all_text = len(text) == len(codes) and re.sub(r"\s", "", text).isprintable()
-    return len(set(text)) > 1 and (is_all_text or len(text) > _MAX_TYPED_KEYS)
+    has_editing_key = len(text) < len(codes) or _EDITING_KEY.search(text)
+    has_several_lines = re.search(r"[\r\n][^\r\n]", text)
+    return len(set(text)) > 1 and bool(has_several_lines or not has_editing_key)
 
 
 def seconds_to_wait(codes: Sequence[int]) -> float:

@@ -32,6 +32,18 @@ def test_a_held_key_and_hasty_corrections_are_no_paste(text):
     assert not is_paste(list(map(ord, text)))
 
 
+@pytest.mark.parametrize("key", [-300, -203, *b"\x13\x17\x1b\x7f\t"])
+def test_a_line_that_a_slow_link_has_held_back_keeps_its_editing_keys(key):
+    assert not is_paste([*b"put app/pool 200", key])
+    assert is_paste([*b"first line\rsecond", key, *b"\r"])
+
+
+def test_a_filter_that_a_slow_link_has_held_back_works():
+    dashboard = FakeDashboard(store=FakeClient(prod="1", staging="2")).type("", "f4")
+    shown = dashboard.type("", Paste("/stag")).text()
+    assert ("staging" in shown, "prod" in shown) == (True, False)
+
+
 @pytest.mark.parametrize("text", ['{"a": "b\\n"}', "it's\n:del a\nq\n", "enter", ""])
 def test_put_stores_a_pasted_value_as_it_is_and_only_on_enter(text):
     dashboard = on_key().type(":put 'a' ", pasted(text))
