@@ -157,6 +157,20 @@ def test_a_cancelled_copy_sends_nothing(tabs, node):
     assert values_of(node, "halted/") == {"a/k": "v", "c/k": "v"}
 
 
+def test_a_new_key_that_clashes_needs_consent(tabs, node):
+    put_values(node, "twins/", {"x": "1"})
+    page = tabs.open(node, "keys?prefix=twins/")
+    press(page, "New key")
+    page.get_by_label("Key", exact=True).fill("twins/X")
+    editor(page).fill("2")
+    press(page, "Create")
+    expect(page.get_by_text("differ only in case")).to_be_visible()
+    assert values_of(node, "twins/") == {"x": "1"}
+    page.get_by_label("Save it anyway").check()
+    submit(page, "Create")
+    assert values_of(node, "twins/") == {"X": "2", "x": "1"}
+
+
 def test_a_promotion_deletes_only_a_key_that_is_ticked_itself(tabs, node):
     put_values(node, "split/a/", {"cache/host": "h", "cache/port": "1"})
     before = {"cache": "h:1", "old": "x", "old/clash": "x"}

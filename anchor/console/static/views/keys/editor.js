@@ -8,6 +8,7 @@ import { isEncrypted, isSame } from "../../lib/values.js";
 import { expiryField } from "./expiry-field.js";
 import { conflictView, hasConflict, secretNotice } from "./review.js";
 import { saveDialog } from "./saving.js";
+import { clashes, loadListing } from "./settings/listing.js";
 import { valueField } from "./value-field.js";
 
 /**
@@ -31,6 +32,9 @@ export function openEditor({ key, entry = null, isNew, folder, restored }, conte
     conflict,
     value.element);
   let isDirty = false;
+  let listing = null; // stays so if the user may not list the folder
+  const ready = folder !== undefined &&
+    loadListing(folder).then((loaded) => (listing = loaded), () => {});
 
   function read() {
     if (folder?.endsWith("/") && currentKey() === folder) {
@@ -56,7 +60,8 @@ export function openEditor({ key, entry = null, isNew, folder, restored }, conte
     start: isNew ? "create" : restored ? "review" : "edit",
     message: restored?.message,
     rows: () => [change],
-    editor: { element, read, resume, isUnsaved: () => isDirty },
+    warnings: (changes) => (listing ? clashes(listing, changes) : []),
+    editor: { element, ready, read, resume, isUnsaved: () => isDirty },
     onSaved: () => context.wrote(change.key, { reveal: isNew }),
   }, context);
   name.setSelectionRange(name.value.length, name.value.length);

@@ -53,6 +53,7 @@ export function exceededLimit(changes) {
  * @param {function(Change[]): string[]} [options.warnings] Returns what the user must confirm.
  * @param {object} [options.editor] The step before the review. It has an `element`, `read()`, which
  *     updates the rows or throws an InputError, `resume(change, position)` and `isUnsaved()`.
+ *     The review waits for its promise `ready`, if it has one.
  * @param {"edit"|"review"|"create"} [options.start] "create" edits, and then saves at once unless
  *     the review has a question.
  */
@@ -117,6 +118,7 @@ export function saveDialog(options, { user, wrote }) {
 
   async function advance(unlessCancelled) {
     if (!review) editor.read();
+    if (editor?.ready) await unlessCancelled(editor.ready);
     const wasSaved = inDoubt.length > 0 && await findOut(unlessCancelled);
     if (wasSaved && (review || !changes().length)) return finish("The earlier attempt was saved.");
     const problem = changes().length ? exceededLimit(changes()) : "There are no changes to save.";
