@@ -230,6 +230,14 @@ def test_a_new_clash_needs_the_deletion_of_the_old_key(anchor, client, staging, 
     assert settings(client, prod) == PROD | {new: b"2"}
 
 
+def test_both_names_of_a_clash_can_be_kept(anchor, client, staging, prod):
+    client.put(f"{prod}api", "1")
+    client.put(f"{staging}api/v2", "2")
+    assert "--allow-clash" in anchor("copy", staging, prod, "api/v2", "--yes").err
+    assert anchor("copy", staging, prod, "api/v2", "--yes", "--allow-clash").code == 0
+    assert settings(client, prod) == PROD | {"api": b"1", "api/v2": b"2"}
+
+
 def test_a_lock_is_no_clash(anchor, client, staging, prod):
     with client.lock(f"{prod}pool2"):
         assert anchor("copy", staging, prod, "pool2", "--yes").code == 0

@@ -13,10 +13,10 @@ import shlex
 import sys
 import tempfile
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from itertools import chain
 from os.path import commonprefix
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.importer.readers import ImportSource
 from anchor.cli.options.options import (
@@ -42,7 +42,7 @@ from anchor.formats.text import Findings, ImportFormatError
 from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.undo.plan import Plan
@@ -51,6 +51,7 @@ if TYPE_CHECKING:
 
 _ALL_SWITCH = switch("all", "with --yes and without names, also overwrite existing keys")
 _DELETE_SWITCH = switch("allow-delete", "with --yes, delete the named keys that only TARGET has")
+_CLASH_SWITCH = switch("allow-clash", "create names that sync or exec cannot use beside others")
 _MAX_NAMED_CLASHES = 10
 
 
@@ -60,6 +61,13 @@ class _RejectedError(Exception):
     def __init__(self, cause: str, advice: str, code: int) -> None:
         super().__init__(f"{Effect.NONE.explain(cause, 'copied')}; {advice}")
         self.code = code
+
+
+class _Names(NamedTuple):
+    """The names of the keys that do not expire."""
+
+    source: set[bytes]
+    target: set[bytes]
 
 
 def _is_own(key: bytes, prefix: bytes, other: bytes) -> bool:
@@ -136,9 +144,13 @@ class _Selection:
                 key = bytes_field("key", "key_encoding", entry.key)
                 yield json.dumps(key | bytes_field("value", "encoding", entry.value)).encode()
 
-    def deletions(self, deletable: set[bytes]) -> Iterator[bytes]:
-        """Yield the lines that delete the unmatched names, if they are ``deletable``."""
-        for name in (self.unmatched & deletable) - self._directories - {b""}:
+    def deletions(self, list_names: Callable[[], _Names]) -> Iterator[bytes]:
+        """Yield the lines that delete the unmatched names which only the target has."""
+        if not (candidates := self.unmatched - self._directories - {b""}):
+            return
+        names = list_names()
+        # An empty source is probably mistyped, and would turn each name into a deletion.
+        for name in candidates & (names.target - names.source) if names.source else ():
             self.unmatched.remove(name)
             yield json.dumps(bytes_field("delete", "key_encoding", self._source + name)).encode()
 
@@ -192,35 +204,40 @@ def _copy(client: Client, plan: RunSubcommand) -> int:
     source, target = map(os.fsencode, plan.operands[:2])
     selection = _Selection(source, plan.operands[2:])
     entries = _own_entries(client.items(selection.prefix), source, target)
-    source_names = _permanent_names(client, source, target)
-    target_names = _permanent_names(client, target, source)
-    # An empty source is probably mistyped, and would turn each name into a deletion.
-    deletable = target_names - source_names if source_names else set()
-    lines = chain(selection.lines(entries), selection.deletions(deletable))
+
+    @cache  # A copy that only updates keys need not list the prefixes.
+    def list_names() -> _Names:
+        return _Names(
+            _permanent_names(client, source, target), _permanent_names(client, target, source)
+        )
+
+    lines = chain(selection.lines(entries), selection.deletions(list_names))
     with tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool:
         wanted = Input(ImportSource(lines, Findings()), Renaming(source, target), spool)
         if selection.unmatched:
             return fail("copy", _describe_unmatched(source, selection.unmatched), NOT_FOUND)
         selection.print_notes()
         title = f"Copy {_show(source)} to {_show(target)}"
-        review = partial(_review, plan, source_names, target_names)
+        review = partial(_review, plan, list_names)
         return write_input(client, plan, wanted, title, needs_confirmation=True, review=review)
 
 
-def _review(
-    request: RunSubcommand, source_names: set[bytes], target_names: set[bytes], plan: Plan
-) -> list[str]:
+def _review(request: RunSubcommand, list_names: Callable[[], _Names], plan: Plan) -> list[str]:
     """Return a line for each deletion. Raises _RejectedError if the plan is probably a mistake."""
     source, target = map(os.fsencode, request.operands[:2])
-    written: set[bytes] = set()
+    created: set[bytes] = set()
     deleted: set[bytes] = set()
     for step in plan.steps(State.PENDING):
-        (deleted if step.value is None else written).add(step.key.removeprefix(target))
         if step.action == "update":
             _check_overwrite(request, step.key)
+        else:
+            (deleted if step.value is None else created).add(step.key.removeprefix(target))
     if deleted and YES_SWITCH.flag in request.switches:
         _check_deletion(request, source + min(deleted), target + min(deleted))
-    _check_clashes(target, source_names | written, target_names, (target_names | written) - deleted)
+    if created and _CLASH_SWITCH.flag not in request.switches:
+        names = list_names()
+        after = (names.target | created) - deleted
+        _check_clashes(target, names.source | created, names.target, after)
     return [
         f"This DELETES {show_key(target + name)}, because {_show(source)} has no such name."
         for name in sorted(deleted)
@@ -255,7 +272,10 @@ def _check_clashes(
     if len(clashes) > _MAX_NAMED_CLASHES:
         causes.append(counted(len(clashes) - _MAX_NAMED_CLASHES, "more name clashes", "more clash"))
     obsolete = sorted({name for each in clashes for name in each.obsolete})
-    advice = "to include the deletion of the old keys, name the keys to copy and also: "
+    advice = (
+        f"to keep both, pass {_CLASH_SWITCH.flag}; to delete the old keys, name the keys to copy "
+        "and also: "
+    )
     raise _RejectedError(
         joined(causes), advice + shlex.join(map(show_key, obsolete)), PRECONDITION_FAILED
     )
@@ -295,8 +315,8 @@ SUBCOMMANDS = {
         page="environments",
         options=(MESSAGE_OPTION,),
         switches=(
-            DRY_RUN_SWITCH, YES_SWITCH, _ALL_SWITCH, _DELETE_SWITCH, COORDINATION_SWITCH,
-            ALLOW_PLAIN_SWITCH,
+            DRY_RUN_SWITCH, YES_SWITCH, _ALL_SWITCH, _DELETE_SWITCH, _CLASH_SWITCH,
+            COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH,
         ),
         check=_check_copy, has_prefix=True, what_to_check="those keys",
     ),
