@@ -109,13 +109,13 @@ def test_an_error_in_the_format_of_the_http_api_is_not_taken_for_a_proxy(render)
 
 
 @pytest.mark.blocking
-def test_an_edit_is_repeated_without_a_leader_but_not_after_a_timeout(render, short_sleep):
+def test_an_edit_is_repeated_without_a_leader_but_not_after_a_timeout(render):
     numbers = {"create_index": 1, "mod_index": 1, "version": 1}
     entry = {"key": "k", "key_encoding": "utf-8", "value": "1", **numbers}
     entry["ends"] = {"session": "1", "seconds_left": 9}
     causes = errors.NoLeader("none"), errors.CommitUnknown("late")
     replies = [json_reply(entry), *(render(to_etcd_error(each)) for each in causes)]
-    with FakeNode(replies) as node, Client(node.endpoint, sleep=short_sleep) as client:
+    with FakeNode(replies) as node, Client(node.endpoint, sleep=lambda _: None) as client:
         with pytest.raises(CommitUnknown, match="request timed out"):
             save_edit(client, b"k", b"1", b"2")
         assert [each.target for each in node.seen] == ["/kv/k", TXN, TXN]
