@@ -373,8 +373,8 @@ if kind == "gevent":
     from gevent import monkey
     monkey.patch_all()
 from anchor.client import Client
-from anchor.client.config import prober
-prober.STUCK_SECONDS = 1e9  # only an intact watch may deliver the changes
+from anchor.client.config import follower
+follower.STUCK_SECONDS = 1e9  # only an intact watch may deliver the changes
 
 client, seen = Client(address), []
 config = client.config(prefix, on_change=lambda update: seen.append(update.current["a"]))
