@@ -32,12 +32,12 @@ def test_each_protocol_from_5_on_has_a_format_of_its_own() -> None:
 def test_bootstrap_and_recovery_store_the_format(
     tmp_path: Path, protocol: int, expected: int
 ) -> None:
-    """Recovery rewrites the identity, which holds the format."""
+    """Recovery rewrites the identity, which holds the format, and writes the base protocol."""
     with opened(tmp_path / "d") as directory:
         bootstrap(directory, protocol)
     assert stored_format(tmp_path / "d") == expected
     recover(examine(tmp_path / "d"), {NODE_ID: "h:1"}, "new")
-    assert stored_format(tmp_path / "d") == expected
+    assert stored_format(tmp_path / "d") == FORMAT_OF_PROTOCOL[max(protocol, BASE_PROTOCOL)]
 
 
 @each_protocol
