@@ -63,6 +63,7 @@ from anchor.api.kv.bulk_import import BulkImporter
 from anchor.api.kv.collection import delete_keys, get_keys, import_keys
 from anchor.api.kv.compaction import compact, erase
 from anchor.api.kv.history import list_changes, list_differences, resolve_point
+from anchor.api.kv.jobs import list_jobs
 from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
 from anchor.api.kv.service_states import list_states
@@ -135,11 +136,12 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/revision", _USER, partial(resolve_point, store, limits), _TIMED),
         Route("POST", "/compact", Requirement.COMPACTION, partial(compact, store, limits), _TIMED),
         Route("POST", "/erase", _ADMIN, partial(erase, store, limits)),
-        # Sessions and locks
+        # Sessions, jobs and locks
         Route("GET", "/sessions", _USER, partial(list_sessions, store, limits), _PROMPT),
         Route("POST", "/sessions", _USER, sessions.serve_open, _PROMPT),
         Route("DELETE", "/sessions/{session}", _USER, sessions.serve_close, _PROMPT),
         Route("POST", "/sessions/{session}/keepalive", _USER, sessions.serve_keep_alive, _PROMPT),
+        Route("GET", "/jobs", _USER, partial(list_jobs, store, limits), _KEYS),
         Route("GET", "/locks", _USER, partial(list_locks, store, limits), _KEYS),
         Route("GET", "/locks/holders", _USER, partial(get_holders, store, limits), _KEYS),
         Route("GET", "/locks/wait", _USER, wait, _LONG),

@@ -7,7 +7,7 @@
 - Cluster rules: ``quorum`` counts tolerated failures, and ``client_limits`` shares out a limit.
 - Parsers: ``bounded_cache`` keeps their results within a bound in bytes.
 - Compatibility: ``protocols`` lists the features of each version of the peer protocol.
-- The layout of keys: ``instances`` of services, and ``rollouts``.
+- The layout of keys: ``instances`` of services, ``rollouts`` and ``jobs``.
 - The health of a service: ``instance_states``, ``replacements`` of lost instances, and ``floor``
   for ``--min-healthy``.
 """

@@ -7,7 +7,7 @@ from dataclasses import asdict, replace
 from anchor.cli.undo.conflicts import UndoChecker
 from anchor.cli.undo.plan import Plan, State
 from anchor.client import Client
-from anchor.client.ticks.protocol import Record
+from anchor.conventions.jobs import Record
 from anchor.conventions.rollouts import Attempt, Status, Version, encode, host_states
 from tests.console.keys.store import transact
 

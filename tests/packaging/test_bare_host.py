@@ -9,7 +9,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from anchor.client.ticks.protocol import Record
+from anchor.conventions.jobs import Record
 from tests.backup.locations.keys import new_identity
 from tests.cli.process.namespaces import NAMESPACE
 from tests.cluster.processes import children_of

@@ -13,7 +13,7 @@ import pytest
 
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
-from anchor.client.ticks.protocol import Record
+from anchor.conventions.jobs import Record
 from build_zipapp import fill_context
 from tests.packaging.containers import OFFLINE, RunningContainer
 from tests.packaging.dockerfile import StepError, steps, variables

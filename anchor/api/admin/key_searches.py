@@ -1,13 +1,14 @@
 """Caches what ``/metrics`` and ``/doctor`` search for in the keys.
 
 A search covers the keys that the caller may read, in the local state. It runs on demand, and again
-only after one of its keys has changed. A search that is slow, or waits behind other scans,
-continues in the background, and the caller gets the previous result: an overloaded node must still
-deliver its metrics.
+only after one of its keys has changed or its result ``expires``. A search that is slow, or waits
+behind other scans, continues in the background, and the caller gets the previous result: an
+overloaded node must still deliver its metrics.
 """
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache, partial
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 import gevent
 
 from anchor.api.admin import service_counts
+from anchor.api.kv.jobs import search_jobs
 from anchor.api.store import caller_permissions
 from anchor.event_loop.internal_errors import observe
 from anchor.event_loop.request_trace import client_address
@@ -52,6 +54,7 @@ class KeySearches:
         return {
             "rollouts": _Search(self._store, readable, _search_rollouts),
             "services": _Search(self._store, readable, service_counts.search_services),
+            "jobs": _Search(self._store, readable, search_jobs),
         }
 
     def results(self) -> dict[str, dict[str, Any]]:
@@ -61,7 +64,7 @@ class KeySearches:
         """
         searches = self._searches_of(caller_permissions(self._store).reads)
         revision = self._store.state.revision
-        updates = [each.refresh() for each in searches.values() if each.revision != revision]
+        updates = [each.refresh() for each in searches.values() if each.may_be_outdated(revision)]
         gevent.joinall(updates, WAIT_SECONDS)
         return {
             name: (each.result or {}) | {"is_current": each.is_current}
@@ -89,6 +92,13 @@ class _Search:
     _inputs: _Ranges = ()
     _update: gevent.Greenlet[..., bool] | None = None
 
+    def may_be_outdated(self, revision: int) -> bool:
+        return self.revision != revision or self._has_expired()
+
+    def _has_expired(self) -> bool:
+        expires = (self.result or {}).get("expires")
+        return expires is not None and time.time() > expires
+
     def refresh(self) -> gevent.Greenlet[..., bool]:
         if self._update is None or self._update.ready():
             self.is_current = False
@@ -101,7 +111,7 @@ class _Search:
         client_address.set(address)
         with suppress(NodeError):
             revision = self.store.state.revision
-            if self._may_have_changed(revision):
+            if self._has_expired() or self._may_have_changed(revision):
                 result, inputs = self.run(self.store, self.readable)
                 if caller_permissions(self.store).reads != self.readable:
                     return  # The result may have keys that its other callers must not see.

@@ -1,4 +1,4 @@
-"""Describes ``/sessions``, ``/locks`` and ``/services``."""
+"""Describes ``/sessions``, ``/jobs``, ``/locks`` and ``/services``."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from anchor.api.openapi.common import (
     text,
 )
 from anchor.api.sessions import DEFAULT_TTL_SECONDS, MAX_TTL_SECONDS
+from anchor.conventions import jobs
 from anchor.conventions.instance_states import STATES
 
 _ID = "0000000000500000c5a1d0e79b3f2a41"
@@ -151,6 +152,27 @@ PATHS = {
             (_SESSION, common.MESSAGE),
         )
     },
+    "/jobs": {
+        "get": operation(
+            "listJobs",
+            "List the scheduled jobs with their states.",
+            {
+                200: response(
+                    "A page of jobs, ordered by key. It may be empty although more follow.",
+                    content(record({"jobs": array(ref("Job")), **common.NEXT_KEY})),
+                    *("X-Revision", "X-Applied-Index", "X-Consistency"),
+                ),
+                **common.CLUSTER_ERRORS,
+            },
+            (
+                query("prefix", text("Selects the names that begin with these bytes."), "jobs/"),
+                query("after", text("Starts after this key: the previous page's `next`.")),
+                common.READABLE,
+                common.LIMIT,
+                common.CONSISTENCY,
+            ),
+        )
+    },
     "/locks": {
         "get": operation(
             "listLocks",
@@ -247,6 +269,37 @@ SCHEMAS = {
     ),
     "SessionPage": record(
         {"sessions": array(ref("ListedSession")), "next": common.NEXT_KEY["next"]}
+    ),
+    "Job": record(
+        {
+            "name": text(),
+            "name_encoding": ENCODING,
+            "state": text("The first of these that applies.", enum=list(jobs.STATES)),
+            "problem": nullable(text("What is wrong, if the job is lost, overdue or failed.")),
+            "schedule": text("The schedule of the process that made the latest claim."),
+            "claimed": common.timestamp("The scheduled time of the latest claim."),
+            "last": nullable(ref("FinishedRun")),
+            "running": array(ref("UnfinishedRun"), "The oldest first; at most 4."),
+            "next": nullable(common.timestamp("The next scheduled time, if it is known.")),
+            "due": nullable(common.timestamp("The end of that time's grace period.")),
+        }
+    ),
+    "FinishedRun": record(
+        {
+            "host": text(),
+            "start": common.timestamp(),
+            "end": common.timestamp(),
+            "exit_code": {"type": "integer"},
+            "error": text("Such as `exited with 3`. It is empty after a success."),
+        }
+    ),
+    "UnfinishedRun": record(
+        {
+            "owner": text("Identifies the process."),
+            "host": text(),
+            "start": common.timestamp(),
+            "seen": common.timestamp("The time of its last heartbeat."),
+        }
     ),
     "LockContender": record(
         {

@@ -13,13 +13,12 @@
 
 from __future__ import annotations
 
-import json
 import os
 import secrets
 import socket
 import time
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime  # noqa: TC003 - for ``get_type_hints(Tick)``
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -32,6 +31,7 @@ from anchor.client.http.responses import PARSE_ERRORS, is_transient, revision_of
 from anchor.client.ticks.schedule import seconds_of, to_datetime, to_ms
 from anchor.client.transactions import Key
 from anchor.conventions.defaults import TICK_GRACE_SECONDS
+from anchor.conventions.jobs import KEY_SUFFIX, MAX_SKEW_MS, Record
 from anchor.conventions.revisions import time_ms_of
 from anchor.conventions.warning_limiter import WarningLimiter
 
@@ -44,9 +44,6 @@ if TYPE_CHECKING:
 
 GRACE_SECONDS = TICK_GRACE_SECONDS
 LOGGER = "anchor.client.ticks"
-
-KEY_SUFFIX = b".ticks"
-"""The key is not below ``NAME/``, where it would count as a holder of the lock ``NAME``."""
 
 POLL_SECONDS = 1.0
 REPEAT_WARNING_SECONDS = 300.0
@@ -285,77 +282,3 @@ class TickProtocol:
 
     def _show(self, time_ms: int) -> str:
         return self._datetime(time_ms).isoformat()
-
-
-MAX_RANGES = 8
-
-MAX_SKEW_MS = 10_000
-"""Clocks that differ by more than this are reported, and a claim further ahead blocks nothing."""
-
-
-@dataclass(frozen=True, slots=True)
-class Record:
-    """The claims of one schedule. ``ranges`` are sorted and disjoint, and include their ends.
-
-    This is the value of the schedule's key. The latest claimed time alone would prevent duplicates,
-    but one claim from a clock that is a year ahead would then stop the schedule for a year. The
-    record therefore holds ranges of claimed times, and the gap before such a claim stays available.
-    Ranges only ever grow and merge, so no time is claimed twice, whatever the clocks say. Clocks
-    decide only which gaps are given up.
-    """
-
-    time_ms: int = 0
-    owner: str = ""
-    schedule: str = ""
-    ranges: tuple[tuple[int, int], ...] = ()
-
-    def blocked_until(self, time_ms: int, now_ms: int) -> int | None:
-        """Return the end of the range that rules out claiming a time, or None if it is available.
-
-        A later claim rules it out too, which keeps ticks in order, unless that claim is far ahead.
-        """
-        horizon = max(time_ms, now_ms) + MAX_SKEW_MS
-        ends = [last for first, last in self.ranges if time_ms <= last and first <= horizon]
-        return max(ends, default=None)
-
-    def previous(self, time_ms: int) -> int | None:
-        """Return the last claimed time before an available one, or None."""
-        return max((last for _, last in self.ranges if last < time_ms), default=None)
-
-    def with_claim(self, time_ms: int, owner: str, schedule: Schedule, now_ms: int) -> Record:
-        """Return the record after a claim of an available time."""
-        ranges = sorted([*self.ranges, (time_ms, time_ms)])
-
-        def merge_with_next(index: int) -> None:
-            ranges[index : index + 2] = [(ranges[index][0], ranges[index + 1][1])]
-
-        def distance_of_gap(index: int) -> int:
-            return max(ranges[index][1] - now_ms, now_ms - ranges[index + 1][0])
-
-        position = ranges.index((time_ms, time_ms))
-        if position and schedule.after(ranges[position - 1][1]) >= time_ms:
-            merge_with_next(position - 1)
-        while len(ranges) > MAX_RANGES:
-            merge_with_next(max(range(len(ranges) - 1), key=distance_of_gap))
-        return Record(time_ms, owner, str(schedule), tuple(ranges))
-
-    def encode(self) -> str:
-        """Return the record as JSON that an operator can read."""
-        claimed = [[_text(first), _text(last)] for first, last in self.ranges]
-        last_claim = {"time": _text(self.time_ms), "owner": self.owner, "schedule": self.schedule}
-        return json.dumps({**last_claim, "claimed": claimed})
-
-    @classmethod
-    def decode(cls, value: bytes) -> Record:
-        """Parse a record. Raises one of ``PARSE_ERRORS``."""
-        fields = json.loads(value)
-        ranges = tuple((_parse(first), _parse(last)) for first, last in fields["claimed"])
-        return cls(_parse(fields["time"]), str(fields["owner"]), str(fields["schedule"]), ranges)
-
-
-def _text(time_ms: int) -> str:
-    return to_datetime(time_ms).isoformat()
-
-
-def _parse(text: str) -> int:
-    return to_ms(datetime.fromisoformat(text))

@@ -115,6 +115,8 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/services", "", {}, {*KNOWN}),
     ("POST", "/syntax", '{"key":"a.json","value":"1"}', {}, {*KNOWN}),
     ("GET", "/services/states", "", {}, {*KNOWN}),
+    ("GET", "/jobs?prefix=app/", "", {}, {*READERS}),
+    ("GET", "/jobs", "", {}, {*ADMINS}),
     ("GET", "/locks?prefix=app/", "", {}, {*READERS}),
     ("GET", "/locks/holders?name=app/l", "", {}, {*READERS}),
     ("HEAD", "/locks/wait?key=app/l/1", "", {}, {*READERS}),

@@ -31,7 +31,7 @@ KEY, PREFIX = "the key app/k", "the prefix app/"
 ANONYMOUS = "an unknown token"  # An open node verifies no token.
 
 READING_ROUTES = {
-    "/kv/{key}", "/kv", "/watch", "/history", "/diff", "/snapshot", "/services",
+    "/kv/{key}", "/kv", "/watch", "/history", "/diff", "/snapshot", "/services", "/jobs",
     "/services/states", "/locks", "/locks/holders", "/locks/wait", "/doctor", "/metrics",
 }  # fmt: skip
 """The routes whose GET reads keys."""

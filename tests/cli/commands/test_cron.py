@@ -16,7 +16,7 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.client import Client
-from anchor.client.ticks.protocol import Record
+from anchor.conventions.jobs import Record
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import is_running, running_cluster
 from tests.support.waiting import eventually

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from anchor.client.ticks.protocol import Record
 from anchor.client.ticks.schedule import Interval
+from anchor.conventions.jobs import Record
 
 MINUTE_MS = 60_000
 NOW_MS = 1_800_000_000_000

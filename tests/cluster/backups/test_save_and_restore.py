@@ -16,7 +16,7 @@ import pytest
 from anchor.backup.file_format import BackupError, BackupReader
 from anchor.client import Client, Compacted
 from anchor.client.sync_io import run_sync
-from anchor.client.ticks.protocol import Record
+from anchor.conventions.jobs import Record
 from anchor.fsm import decode_value
 from tests.cluster.backups.support import endpoints, run_cli
 from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster

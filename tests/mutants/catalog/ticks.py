@@ -25,7 +25,7 @@ TICKS = (
     Mutant(
         "future-tick-blocks-the-schedule",
         "a claim from a clock that is a year ahead stops all other processes",
-        "client/ticks/protocol.py",
+        "conventions/jobs.py",
         "if time_ms <= last and first <= horizon]",
         "if time_ms <= last]",
         Simulated(plans.SHARED_SCHEDULE, "no convergence after healing"),

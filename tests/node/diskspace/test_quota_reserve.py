@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from anchor.client.ticks.protocol import KEY_SUFFIX
 from anchor.conventions import rollouts
+from anchor.conventions.jobs import KEY_SUFFIX
 from anchor.fsm import DeleteRange, Lifetime, Put, StateMachine, Transaction, Write, encode_command
 from anchor.node.diskspace.alarms import NOSPACE, Alarm
 from anchor.node.diskspace.monitor import DiskSpaceMonitor
