@@ -17,6 +17,7 @@ from anchor.raft import Configuration, Member
 from anchor.security import pki_directory
 from anchor.security.certificates import CERTIFICATE_DAYS
 from anchor.storage import DataDirectory
+from anchor.storage.directory import APPLIED_FILE
 from tests.backup.replay.archives import alter
 from tests.cluster.backups.support import await_archived, endpoints, run_cli
 from tests.cluster.harness.clocks import HostClock
@@ -54,6 +55,7 @@ def test_a_node_that_has_applied_nothing_can_be_examined(tmp_path):
     with running_cluster(tmp_path, 2) as cluster:
         for node in cluster.nodes:
             node.kill_and_wait()  # before its state is flushed
+        (node.directory / APPLIED_FILE).unlink(missing_ok=True)  # or a start replays the log
         node.start()
         assert eventually("the node responds", node.status)["applied_index"] == 0
         assert "quorum" in failing(node)
