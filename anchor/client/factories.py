@@ -80,9 +80,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         one by this call; ``timeout`` applies to each page.
         """
         call = self.page_reads(consistency, timeout)
-        keys = selection(prefix, key, readable=readable) | (
-            {} if expiring else {"expiring": "false"}
-        )
+        keys = selection(prefix, key, readable=readable, expiring=expiring)
         return self._make_log(log_reader(call, keys, since, until, limit, values=values))
 
     def diff(  # noqa: PLR0913 - the query's options
@@ -102,9 +100,7 @@ class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, 
         ``to`` is the present by default. The other arguments are those of ``log``.
         """
         call = self.page_reads(consistency, timeout)
-        keys = selection(prefix, key, readable=readable) | (
-            {} if expiring else {"expiring": "false"}
-        )
+        keys = selection(prefix, key, readable=readable, expiring=expiring)
         return self._make_diff(diff_reader(call, keys, from_, to))
 
     def lock(

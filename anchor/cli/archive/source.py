@@ -77,7 +77,9 @@ class ArchiveSource:
         selected: Iterable[LoggedChange] = self._resources.enter_context(closing(changes))
         if not query.with_expiring:
             selected = permanent_changes(selected, with_values=query.with_values)
-        documents = map(change_fields, selected)
+        documents: Iterable[dict[str, object]] = map(change_fields, selected)
+        if keeps := query.keeps:
+            documents = (each for each in documents if keeps(logged_change_in(each)))
         newest = documents if query.limit is None else _newest(documents, query.limit)
         return map(logged_change_in, newest)
 

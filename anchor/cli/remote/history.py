@@ -16,13 +16,15 @@ from anchor.cli.terminal.errors import print_note
 from anchor.cli.terminal.progress import StatusLine, progress_bar
 from anchor.client import ClientError, Refused, internal
 from anchor.client.download import open_download
+from anchor.client.history.reader import log_reader, selection
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import json_object
+from anchor.client.iterators import History
 from anchor.client.partial_listing import page_request, readable_pages
 from anchor.conventions.text import counted
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from anchor.cli.parse.actions import RunSubcommand
@@ -45,6 +47,8 @@ class LogQuery(NamedTuple):
     limit: int | None = None
     with_values: bool = False
     with_expiring: bool = True
+    keeps: Callable[[HistoryChange], bool] | None = None
+    """A further condition, which applies before ``limit``."""
 
 
 class Source(Protocol):
@@ -66,16 +70,12 @@ class ClusterSource:
 
     def log(self, query: LogQuery) -> Iterable[HistoryChange]:
         """Yield the changes to the keys that the user may read."""
-        changes = self._client.log(
-            b"" if query.is_exact else query.prefix,
-            key=query.prefix if query.is_exact else None,
-            since=query.since,
-            until=query.until,
-            limit=query.limit,
-            values=query.with_values,
-            expiring=query.with_expiring,
-            readable=not query.is_exact,
-            consistency=self._consistency,
+        prefix, key = (b"", query.prefix) if query.is_exact else (query.prefix, None)
+        keys = selection(prefix, key, readable=not query.is_exact, expiring=query.with_expiring)
+        call = internal.operations_of(self._client).page_reads(self._consistency, None)
+        period = query.since, query.until, query.limit
+        changes = History(
+            log_reader(call, keys, *period, values=query.with_values, keeps=query.keeps)
         )
         if changes.restricted:
             note_restriction()

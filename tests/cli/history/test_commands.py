@@ -10,6 +10,7 @@ import pytest
 
 from anchor.cli.parse import parse_command_line
 from anchor.client import Client, Key
+from anchor.conventions.rollouts import Attempt, Status, encode
 from anchor.tui.live import LiveDashboard
 from tests.cli.processes import on_terminal, run
 from tests.cluster.harness.secure import new_token, running_secure_cluster
@@ -91,6 +92,53 @@ def test_log_prints_one_json_object_per_change(anchor, store):
     assert objects(anchor("log", "app/", "--json", "--until", store.first)) == changes[:2]
     (change,) = objects(anchor("log", "app/flags", "--json", "--values", "--since", store.first))
     assert (change["value"], change["encoding"]) == ("/w==", "base64")
+
+
+def keys_in(output):
+    return [line.split()[5] for line in output.splitlines()]
+
+
+def test_log_finds_the_newest_changes_of_one_author(anchor):
+    code, output, _ = anchor("log", "--author", "ann", "--limit", 2)
+    assert (code, keys_in(output)) == (0, ["app/flags", "app/old"])
+    everything = objects(anchor("log", "--json", "--values"))
+    of_ann = [each for each in everything if each["author"] == "ann"]
+    assert 0 < len(of_ann) < len(everything)
+    assert (
+        objects(anchor("log", "--json", "--values", "--author", "ann", "--limit", 4)) == of_ann[1:]
+    )
+    assert anchor("log", "--author", "an") == (0, "", "")
+
+
+@pytest.mark.parametrize("prefix", ["shop/", "rollouts/"])
+def test_log_hides_the_records_of_rollouts_and_jobs_but_no_similar_keys(anchor, store, prefix):
+    admin, some_id = store.admin, "0123456789abcdef"
+    similar = [
+        f"{prefix}inventory/hosts/db:5432",
+        f"{prefix}queue/attempts/{some_id}",
+        f"{prefix}game/turn/{some_id}",
+        f"{prefix}game.ticks",
+        f"{prefix}web/hosts/README",
+    ]
+    for key in similar:
+        admin.put(key, '{"host": "db"}')
+    admin.put(f"{prefix}web/hosts/web1:/a", encode(Status("web1:/a")))
+    admin.put(f"{prefix}web/attempts/{some_id}", encode(Attempt(some_id)))
+    admin.delete(f"{prefix}web/attempts/{some_id}")
+    admin.put(f"{prefix}web/turn/{some_id}", "", ttl=600)
+    with admin.ticks(f"{prefix}nightly", every=1) as ticks:
+        next(ticks)
+
+    everything = [each["key"] for each in objects(anchor("log", prefix, "--json"))]
+    assert len(everything) >= len(similar) + 5
+    assert keys_in(anchor("log", prefix, "--records")[1]) == everything
+    assert keys_in(anchor("log", everything[-1], "--exact")[1])[-1] == everything[-1]
+    _, output, errors = anchor("log", prefix)
+    if prefix == "rollouts/":
+        assert (keys_in(output), errors) == (everything, "")
+    else:
+        assert (keys_in(output), "--records shows them" in errors) == (similar, True)
+        assert keys_in(anchor("log", prefix, "--limit", 2)[1]) == similar[-2:]
 
 
 def test_diff_prints_line_diffs_or_json(anchor, store):

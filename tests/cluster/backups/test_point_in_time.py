@@ -48,6 +48,8 @@ def test_a_mistake_is_repaired_from_an_encrypted_archive_in_s3(tmp_path, s3):
 
         lines = anchor("log", "app/", "--json", "--archive", s3.address).splitlines()
         assert [json.loads(line)["author"] for line in lines] == ["ann", "bob", "bob"]
+        newest_of_ann = "--author", "ann", "--limit", "1", "--archive", s3.address
+        assert anchor("log", "app/", "--json", *newest_of_ann).splitlines() == lines[:1]
         anchor("revert", "app/", "--to", good_time, "--archive", s3.address, "--yes")
         assert values() == [b"good", None]
         old_revision = node.status()["revision"]

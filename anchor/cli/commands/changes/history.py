@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.archive import open_source
 from anchor.cli.commands.changes.diff_view import summarize, write_comparison, write_differences
 from anchor.cli.commands.changes.history_start import note_archive, note_history_start
+from anchor.cli.commands.changes.log_filter import RECORD_PREFIXES, LogFilter
 from anchor.cli.commands.changes.log_view import BENCH_NAME, fold_bench, write_log
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
@@ -49,6 +50,7 @@ LOG_OPTIONS = (
     point_option("until", "show the changes up to this point (default: now)"),
     Option("limit", "N", value_types.integer(1, 999_999_999), OWN,
            "show only the newest N of those changes"),
+    Option("author", "NAME", str, OWN, "show only the changes by this user or IP address"),
 )  # fmt: skip
 DIFF_OPTIONS = (
     point_option("from", "the old state (required with one prefix)"),
@@ -65,8 +67,9 @@ def log(client: Client, plan: RunSubcommand) -> int:
     with_expiring = "--no-expiring" not in plan.switches
     query = LogQuery(prefix_of(plan), is_exact, since, until, limit, with_values, with_expiring)
     with open_source(client, plan) as source:
+        chosen = LogFilter(source, plan.options.get("author"), hides_records=_hides_records(plan))
         try:
-            changes = source.log(query)
+            changes = source.log(query._replace(keeps=chosen.shows))
         except Compacted:
             note_archive(client)
             raise
@@ -74,12 +77,19 @@ def log(client: Client, plan: RunSubcommand) -> int:
         if plan.as_json:
             write_json_lines(map(change_fields, changes))
         elif not write_log(changes if lists_all else fold_bench(changes)) and sys.stdout.isatty():
-            print_note(
-                "no changes in this period" if since else "no changes in the retained history"
-            )
+            subject = "no changes by this author" if "author" in plan.options else "no changes"
+            print_note(f"{subject} in {'this period' if since else 'the retained history'}")
+    if chosen.has_hidden_records:
+        print_note("the records of rollouts and jobs are hidden; --records shows them")
     if isinstance(changes, History):  # from the cluster, not from an archive
         note_history_start(client, changes.from_revision, plan.consistency)
     return OK
+
+
+def _hides_records(plan: RunSubcommand) -> bool:
+    is_complete = plan.as_json or "archive" in plan.options or "--exact" in plan.switches
+    is_requested = "--records" in plan.switches or prefix_of(plan).startswith(RECORD_PREFIXES)
+    return not (is_complete or is_requested)
 
 
 def diff(client: Client, plan: RunSubcommand) -> int:
@@ -178,6 +188,7 @@ SUBCOMMANDS = {
             EXACT_SWITCH,
             switch("values", "also show how each value changed"),
             switch("no-expiring", "hide the keys with a TTL or lease, such as those of locks"),
+            switch("records", "also show the records that rollouts and jobs write"),
         ),
         check=_check, is_read=True, has_prefix=True,
         is_short=True, offline_option="archive",
