@@ -66,6 +66,7 @@ from anchor.api.kv.history import list_changes, list_differences, resolve_point
 from anchor.api.kv.jobs import list_jobs
 from anchor.api.kv.locks import get_holders, list_locks, wait_for_lock
 from anchor.api.kv.queries import KeyHandler, KeyQueries
+from anchor.api.kv.rollouts import list_rollouts
 from anchor.api.kv.service_states import list_states
 from anchor.api.kv.services import list_services
 from anchor.api.kv.syntax import SyntaxHandler
@@ -129,6 +130,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("POST", "/syntax", _USER, SyntaxHandler(limits).check, Tracking.COUNTED),
         Route("GET", "/services", _USER, partial(list_services, store, limits), _PROMPT),
         Route("GET", "/services/states", _USER, partial(list_states, store, limits), _PROMPT),
+        Route("GET", "/rollouts", _USER, partial(list_rollouts, store, limits), _PROMPT),
         # History
         Route("GET", "/watch", _USER, WatchHandler(store, limits, watch_limit).start, _LONG),
         Route("GET", "/history", _USER, partial(list_changes, store, limits), _KEYS),

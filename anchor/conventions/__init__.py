@@ -8,6 +8,7 @@
 - Parsers: ``bounded_cache`` keeps their results within a bound in bytes.
 - Compatibility: ``protocols`` lists the features of each version of the peer protocol.
 - The layout of keys: ``instances`` of services, ``rollouts`` and ``jobs``.
+- The change that has stopped a rollout: ``rollout_causes``.
 - The health of a service: ``instance_states``, ``replacements`` of lost instances, and ``floor``
   for ``--min-healthy``.
 """

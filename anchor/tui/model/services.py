@@ -126,7 +126,7 @@ def rollout_row(name: str, hosts: Sequence[rollouts.Status], cause: Cause | None
     severity = min((each.severity for each in members), default=Severity.NONE)
     detail = _first_problem(members) if members else "no host is running"
     if cause:
-        detail = f"revision {cause.revision}: {detail}"
+        detail = f"revision {cause.first_revision}: {detail}"
     state = rollouts.state_of(hosts)
     return Row(rollouts.root_of(name), "rollout", name, state, severity, detail, members=members)
 

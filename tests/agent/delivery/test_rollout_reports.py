@@ -16,6 +16,7 @@ from anchor.cli.commands import dispatch
 from anchor.cli.commands.configure import rollout
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
+from anchor.cli.remote.routes import fetch
 from anchor.client import Client
 from anchor.conventions.rollouts import Attempt, Status, Version, encode, proven_key
 from anchor.tui.model.services import read_overview
@@ -105,8 +106,29 @@ def anchor(url, capsys, monkeypatch):
     return run
 
 
+def assert_served_alike(anchor, records):
+    """Check that ``GET /rollouts`` has the subcommand's states, change and advice."""
+    (served,) = fetch(records.client, "/rollouts", name=records.name)["rollouts"]
+    printed = json.loads(anchor("rollout", records.name, "--json").out)
+    assert all(served[field] == printed[field] for field in ("state", "hosts", "pauses"))
+    assert bool(served["change"]) == bool(printed["change"])
+    if change := printed["change"]:
+        first, last = served["change"]["first"], served["change"]["last"]
+        assert first["revision"] == change["first_revision"]
+        assert all(last[field] == change[field] for field in ("revision", "author"))
+    advice = re.sub(r" --endpoints=\S+", "", anchor("rollout", records.name).err).splitlines()
+    steps = [
+        f"{each['text']} anchor.pyz {shlex.join(each['command']['words'])}"
+        if each["command"]
+        else each["text"]
+        for each in served["steps"]
+    ]
+    assert steps == advice[-len(steps) :]
+
+
 def take_back(anchor, records):
     """Run the commands that the failure suggests, and return its text."""
+    assert_served_alike(anchor, records)
     result = anchor("rollout", records.name, "--wait=1m")
     assert result.code == 1
     for command in re.findall("To take it back: anchor.pyz (.*)", result.err):
@@ -126,8 +148,9 @@ def test_the_printed_commands_take_back_several_writes(anchor, records, is_relea
     records.fail()
     change = json.loads(anchor("rollout", records.name, "--json").out)["change"]
     assert (change["revision"], change["message"]) == (last, "Add it")
+    assert change["first_revision"] == first
     text = take_back(anchor, records)
-    assert re.search(rf"revision {last} \(.*, by .*Add it.*\n.*revision {first} .*Tune it", text)
+    assert re.search(rf"revision {first} \(.*, by .*Tune it.*\n.*revision {last} .*Add it", text)
     assert records.client.get("unrelated") == records.name.encode()
     assert "--wait expired" in anchor("rollout", records.name, "--wait=0").err
 
@@ -146,12 +169,14 @@ def test_a_compaction_matters_only_if_it_discards_the_good_keys(anchor, records,
     text = anchor("rollout", records.name).err
     assert "no longer in the history" in text
     assert "To take it back" not in text
+    assert_served_alike(anchor, records)
 
 
 def test_a_bad_template_is_not_blamed_on_the_keys(anchor, records):
     records.fail()
     result = anchor("rollout", records.name, "--wait=1m")
     assert (result.code, "template" in result.err, "revert" in result.err) == (1, True, False)
+    assert_served_alike(anchor, records)
 
 
 def test_an_older_failure_does_not_count_while_its_host_is_about_to_try(anchor, records):
@@ -168,6 +193,7 @@ def test_a_broken_host_is_the_obstacle_until_a_retry_which_spares_attempts(ancho
     records.put("new")
     records.fail("broken")
     assert "a is broken" in anchor("rollout", records.name, "--wait=1m").err
+    assert_served_alike(anchor, records)
     records.client.put(f"{records.name}/turn/2", "")
     records.attempt(id="2", host="running")
     records.attempt(id="3", host="dead")
@@ -226,6 +252,7 @@ def test_an_odd_field_in_one_record_hides_no_rollout(anchor, records, part):
             client.put(key, json.dumps(fields | {name: value}))
             assert records.name in anchor("rollout").out, name
             assert records.name in [row.name for row in read_overview(client).rows], name
+            assert fetch(client, "/rollouts")["rollouts"][0]["name"] == records.name, name
             result = anchor("rollout", records.name)  # Such a prefix may be impossible to read.
             assert result.code == 0 or (name == "prefixes" and "rejected" in result.err), name
     client.delete_prefix(records.root)

@@ -117,6 +117,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/services/states", "", {}, {*KNOWN}),
     ("GET", "/jobs?prefix=app/", "", {}, {*READERS}),
     ("GET", "/jobs", "", {}, {*ADMINS}),
+    ("GET", "/rollouts?name=app", "", {}, {*KNOWN}),
     ("GET", "/locks?prefix=app/", "", {}, {*READERS}),
     ("GET", "/locks/holders?name=app/l", "", {}, {*READERS}),
     ("HEAD", "/locks/wait?key=app/l/1", "", {}, {*READERS}),

@@ -32,6 +32,7 @@ ANONYMOUS = "an unknown token"  # An open node verifies no token.
 
 READING_ROUTES = {
     "/kv/{key}", "/kv", "/watch", "/history", "/diff", "/snapshot", "/services", "/jobs",
+    "/rollouts",
     "/services/states", "/locks", "/locks/holders", "/locks/wait", "/doctor", "/metrics",
 }  # fmt: skip
 """The routes whose GET reads keys."""

@@ -12,7 +12,6 @@ from anchor.agent.delivery.rollout.survey import (
     find_rollouts,
     if_available,
 )
-from anchor.agent.delivery.single_key import single_key_of
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
@@ -27,6 +26,7 @@ from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
 from anchor.client.http.responses import is_transient
 from anchor.client.partial_listing import readable_values
+from anchor.conventions.rollout_causes import revert_commands
 from anchor.conventions.rollouts import (
     BROKEN,
     CURRENT,
@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
+    from anchor.conventions.rollout_causes import Command, Step
     from anchor.conventions.rollouts import Status
 
 _POLL_SECONDS = 0.25
@@ -63,18 +64,17 @@ def run(client: Client, plan: RunSubcommand) -> int:
     survey, min_hosts = Survey(client, root_of(name)), plan.options.get("min-hosts", 1)
     hosts = _await_outcome(survey, min_hosts, clock() + (plan.seconds("wait") or 0))
     state, vanished = state_of(hosts, min_hosts), survey.vanished_hosts()
-    obstacle = next((each for each in hosts if each.is_obstacle), None)
+    snapshot, obstacle = survey.snapshot, survey.snapshot.obstacle
     cause = survey.cause_of(obstacle) if obstacle else None
-    rows = [
-        {key: getattr(each, key) for key in _FIELDS} for each in survey.with_last_changes(hosts)
-    ]
+    shown = snapshot.with_last_changes(survey.history)
+    rows = [{key: getattr(each, key) for key in _FIELDS} for each in shown]
     if plan.as_json:
         change = _cause_as_json(plan, cause) if cause else None
         result = {"state": state, "hosts": rows, "vanished": vanished, "change": change}
-        write_json(result | {"pauses": survey.pause_reasons})
+        write_json(result | {"pauses": snapshot.pauses})
     else:
         _write_table([row | {"revision": row["revision"] or None} for row in rows])
-        _note_pauses(survey.pause_reasons)
+        _note_pauses(snapshot.pauses)
     if vanished:
         print_note(f"warning: {_some_of(vanished)} stopped or lost contact during the wait")
 
@@ -87,9 +87,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
     elif not (hosts or plan.as_json):
         print_note(_no_hosts(client, name))
     if obstacle and (is_waiting or not plan.as_json):
-        if survey.will_retry(obstacle):
-            print_note("The crashes may have another cause, so one host will try the change again.")
-        print_note("\n".join(_advice(plan, obstacle, cause)))
+        steps = (_step_text(plan, each) for each in snapshot.steps(name, obstacle, cause))
+        print_note("\n".join([*(_describe_cause(cause) if cause else ()), *steps]))
     return code
 
 
@@ -166,67 +165,34 @@ def _shortfalls(hosts: Sequence[Status], min_hosts: int) -> Iterator[str]:
         yield f"repair or stop each broken host ({_some_of(broken)})"
 
 
-def _advice(plan: RunSubcommand, obstacle: Status, cause: Cause | None) -> Iterator[str]:
-    host = printable(obstacle.host)
-    if obstacle.state == BROKEN:
-        yield (
-            f"{host} is broken: it fails with its previous keys too. Repair it, or stop it and "
-            "retry. After a retry, the other hosts go first."
-        )
-    elif cause is None:
-        yield f"The keys have not changed. Correct the template or the command of {host}."
-    if cause:
-        yield from _describe_cause(plan, cause)
-    if obstacle.attempt:
-        command = _command(plan, "rollout", plan.operands[0], "--retry")
-        yield f"To try again: {with_program(command)}"
-
-
-def _describe_cause(plan: RunSubcommand, cause: Cause) -> Iterator[str]:
+def _describe_cause(cause: Cause) -> Iterator[str]:
     origin = show_origin(cause.last) if cause.last else ""
-    yield f"The failed change is revision {cause.revision}{origin}."
-    if cause.first:
-        if cause.first.revision != cause.revision:
-            yield f"It began with revision {cause.first.revision}{show_origin(cause.first)}."
-        for command in _revert_commands(plan, cause):
-            yield f"To take it back: {with_program(command)}"
-    elif cause.good and not single_key_of(os.fsencode(cause.prefixes[0])):
-        yield (
-            "The last good keys are no longer in the history. Correct the keys, or, if there is an "
-            "archive, take the change back with:"
-        )
-        for command in _revert_commands(plan, cause, "--archive", "LOCATION"):
-            yield f"  {with_program(command)}"
+    if cause.first and cause.first.revision != cause.revision:
+        first = f"{cause.first.revision}{show_origin(cause.first)}"
+        yield f"The failed change began with revision {first}."
+        yield f"It includes the later writes up to revision {cause.revision}{origin}."
     else:
-        yield "The history has no good keys. Correct the keys, the template or the command."
+        yield f"The failed change is revision {cause.revision}{origin}."
 
 
-def _revert_commands(plan: RunSubcommand, cause: Cause, *flags: str) -> list[str]:
-    if key := single_key_of(os.fsencode(cause.prefixes[0])):
-        return _restore_commands(plan, cause, os.fsdecode(key))
-    flags = ("--to", str(cause.good), *flags)
-    return [_command(plan, "revert", prefix, *flags) for prefix in cause.prefixes]
+def _step_text(plan: RunSubcommand, step: Step) -> str:
+    if step.command is None:
+        return step.text
+    return f"{step.text} {with_program(_arguments(plan, step.command))}"
 
 
-def _restore_commands(plan: RunSubcommand, cause: Cause, key: str) -> list[str]:
-    """Return the commands that restore one key. ``revert`` would also change ``KEY.bak``."""
-    if cause.first and cause.first.revision == cause.revision:
-        return [_command(plan, "undo", str(cause.revision), f"--prefix={key}")]
-    get = _command(plan, "get", key, "--revision", str(cause.good))
-    return [f"{get} > last-good", f"{_command(plan, 'put', key)} < last-good"]
-
-
-def _command(plan: RunSubcommand, subcommand: str, operand: str, *flags: str) -> str:
-    words = (*flags, "--", operand) if operand.startswith("-") else (operand, *flags)
-    return arguments_for(plan, subcommand, *words)
+def _arguments(plan: RunSubcommand, command: Command) -> str:
+    return f"{arguments_for(plan, *command.words)} {command.redirection}".rstrip()
 
 
 def _cause_as_json(plan: RunSubcommand, cause: Cause) -> dict[str, object]:
+    commands = revert_commands(cause) if cause.first else []
     return {
         "revision": cause.revision,
+        "first_revision": cause.first_revision,
         "author": cause.last.author if cause.last else None,
         "message": cause.last.message if cause.last else None,
-        "commands": _revert_commands(plan, cause) if cause.first else [],
+        "commands": [_arguments(plan, each) for each in commands],
     }
 
 

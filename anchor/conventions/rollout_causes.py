@@ -1,0 +1,208 @@
+"""Finds the change that has stopped a rollout, and the steps that repair it.
+
+``rollout`` and the dashboard apply these rules through a client, and ``GET /rollouts`` to a node's
+own state. Each supplies a ``History``, and gets the errors of its reads.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import cache
+from typing import TYPE_CHECKING, Generic, NamedTuple, Protocol, TypeVar
+
+from anchor.conventions.rollouts import BROKEN, CURRENT, NEVER, Attempt, Status, Version, agree
+from anchor.conventions.text import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+    from contextlib import AbstractContextManager
+
+
+class _Change(Protocol):
+    @property
+    def revision(self) -> int: ...
+
+
+Change = TypeVar("Change", bound=_Change)
+_Change_co = TypeVar("_Change_co", bound=_Change, covariant=True)
+
+
+class History(Protocol[_Change_co]):
+    """The past of the keys. A prefix that ends with a NUL byte stands for a single key."""
+
+    def if_available(self) -> AbstractContextManager[None]:
+        """Return a block that is left if a revision is not in the history."""
+
+    def first_retained(self, revision: int) -> int:
+        """Return this revision, or the oldest one if it is compacted."""
+
+    def digest(self, prefix: str, revision: int) -> str:
+        """Return the ``digest_of`` a prefix's keys."""
+
+    def first_change(self, prefix: str, since: int, until: int) -> _Change_co | None:
+        """Return the first change after ``since``, up to and including ``until``."""
+
+    def last_change(self, prefix: str, until: int) -> _Change_co | None:
+        """Return the last change that the history has, up to and including ``until``."""
+
+    def last_revision(self, prefixes: tuple[str, ...], until: int) -> int:
+        """Return the revision at which the prefixes last changed, even if that is compacted."""
+
+    def proven(self) -> Iterable[Version]:
+        """Return the versions that have worked on the rollout's hosts."""
+
+
+class Cause(NamedTuple, Generic[Change]):
+    """The change of the keys on which a host has failed. It may consist of several writes."""
+
+    revision: int  # of the last write
+    last: Change | None  # that write, unless it is compacted
+    first: Change | None  # the write that ended the good keys, if those can be restored
+    prefixes: list[str]  # those that have changed
+    good: int  # a revision of the last good keys, or 0
+
+    @property
+    def first_revision(self) -> int:
+        """The revision to blame. Later writes have merely failed to repair it."""
+        return self.first.revision if self.first else self.revision
+
+
+class Command(NamedTuple):
+    """A subcommand with its arguments, and a redirection for the shell."""
+
+    words: tuple[str, ...]
+    redirection: str = ""
+
+
+class Step(NamedTuple):
+    """A sentence of advice, which may introduce a command."""
+
+    text: str
+    command: Command | None = None
+
+
+class Snapshot(NamedTuple):
+    """A rollout at a revision: its ``host_states``, its failures by ID, and why it is paused."""
+
+    revision: int
+    hosts: list[Status]
+    failures: Mapping[str, Attempt]
+    pauses: list[str]
+
+    @property
+    def obstacle(self) -> Status | None:
+        """The first host on which the rollout has failed."""
+        return next((each for each in self.hosts if each.is_obstacle), None)
+
+    def with_last_changes(self, history: History[Change]) -> Iterator[Status]:
+        """Give each host the revision of its keys' last change.
+
+        The attempt of a host that has died records when it read the keys instead.
+        """
+        find = cache(history.last_revision)
+        for host in self.hosts:
+            revision = self.revision if host.state == CURRENT else host.revision
+            prefixes = host.prefixes or self.failures.get(host.attempt, Attempt()).prefixes
+            if revision:
+                with history.if_available():
+                    revision = find(tuple(prefixes), revision)
+            yield replace(host, revision=revision)
+
+    def cause_of(self, obstacle: Status, history: History[Change]) -> Cause[Change] | None:
+        """Return the change on which a host has failed, or None if its keys have not changed."""
+        failure = self.failures.get(obstacle.attempt) or self._render_failure(obstacle, history)
+        if not failure.changed:
+            return None
+        revision = failure.version or failure.revision or self.revision
+        cause: Cause[Change] = Cause(revision, None, None, failure.changed, failure.good)
+        with history.if_available():
+            writes = (history.last_change(prefix, revision) for prefix in failure.changed)
+            if last := max(filter(None, writes), key=lambda each: each.revision, default=None):
+                cause = cause._replace(revision=last.revision, last=last)
+            if good := _retained_good_revision(failure, history):
+                firsts = {
+                    prefix: write
+                    for prefix in failure.changed
+                    if good < failure.revision
+                    and (write := history.first_change(prefix, good, failure.revision))
+                }
+                if not firsts:
+                    return None
+                first = min(firsts.values(), key=lambda each: each.revision)
+                # The newest revision of the good keys is the last to be compacted.
+                return cause._replace(first=first, prefixes=[*firsts], good=first.revision - 1)
+        return cause
+
+    def _render_failure(self, host: Status, history: History[Change]) -> Attempt:
+        """Describe keys that a host cannot render, and with which it thus makes no attempt."""
+        proven = (each for each in history.proven() if each.prefixes.keys() == host.prefixes.keys())
+        earlier = (each for each in proven if not agree(each.prefixes, host.prefixes))
+        good = max(earlier, key=lambda each: each.revision, default=Version(revision=host.revision))
+        has_applied_them = host.revision and host.revision == host.version
+        return Attempt(
+            revision=self.revision, version=host.version,
+            changed=[] if has_applied_them else [*host.prefixes],
+            good=good.revision, good_prefixes=good.prefixes,
+        )  # fmt: skip
+
+    def steps(self, name: str, obstacle: Status, cause: Cause[Change] | None) -> Iterator[Step]:
+        """Yield what an operator can do about the failure of the rollout ``name``."""
+        host = printable(obstacle.host)
+        if 0 < self.failures.get(obstacle.attempt, Attempt()).until < NEVER:
+            yield Step("The crashes may have another cause, so one host will try the change again.")
+        if obstacle.state == BROKEN:
+            yield Step(
+                f"{host} is broken: it fails with its previous keys too. Repair it, or stop it and "
+                "retry. After a retry, the other hosts go first."
+            )
+        elif cause is None:
+            yield Step(f"The keys have not changed. Correct the template or the command of {host}.")
+        if cause:
+            yield from _revert_steps(cause)
+        if obstacle.attempt:
+            yield Step("To try again:", Command(command_words("rollout", name, "--retry")))
+
+
+def _retained_good_revision(failure: Attempt, history: History[Change]) -> int:
+    """Return a revision in the history that has the last good keys, or 0."""
+    if not failure.good or (oldest := history.first_retained(failure.good)) == failure.good:
+        return failure.good
+    digests = {prefix: history.digest(prefix, oldest) for prefix in failure.changed}
+    return oldest if digests.items() <= failure.good_prefixes.items() else 0
+
+
+def _revert_steps(cause: Cause[Change]) -> Iterator[Step]:
+    if cause.first:
+        yield from (Step("To take it back:", each) for each in revert_commands(cause))
+    elif cause.good and not _single_key(cause):
+        yield Step("The last good keys are no longer in the history. Correct the keys.")
+        for command in revert_commands(cause, "--archive", "LOCATION"):
+            yield Step("If there is an archive, you can instead run:", command)
+    else:
+        yield Step("The history has no good keys. Correct the keys, the template or the command.")
+
+
+def revert_commands(cause: Cause[Change], *flags: str) -> list[Command]:
+    """Return the commands that restore the last good keys."""
+    key, good = _single_key(cause), str(cause.good)
+    if not key:
+        flags = "--to", good, *flags
+        return [Command(command_words("revert", prefix, *flags)) for prefix in cause.prefixes]
+    # ``revert`` would also change ``KEY.bak``.
+    if cause.first_revision == cause.revision:
+        return [Command(("undo", str(cause.revision), f"--prefix={key}"))]
+    return [
+        Command(command_words("get", key, "--revision", good), "> last-good"),
+        Command(command_words("put", key), "< last-good"),
+    ]
+
+
+def _single_key(cause: Cause[Change]) -> str:
+    return cause.prefixes[0][:-1] if cause.prefixes[0].endswith("\0") else ""
+
+
+def command_words(subcommand: str, operand: str, *flags: str) -> tuple[str, ...]:
+    """Return a command in which the operand cannot be mistaken for a flag."""
+    if operand.startswith("-"):
+        return subcommand, *flags, "--", operand
+    return subcommand, operand, *flags
