@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from playwright.sync_api import expect
 
@@ -69,6 +71,23 @@ def test_a_deletion_and_its_undo_find_out_their_outcome(tabs, node):
     confirm_and_lose_the_response(page, "Delete")
     expect(page.get_by_text("Deleted 1 key")).to_be_visible()
     assert value_of(node, "bin/lost/k") is None
+
+
+def test_a_dialog_with_a_typed_message_outlasts_its_view(tabs, node):
+    def confirm_elsewhere(label):
+        page.get_by_role("dialog").get_by_role("textbox").fill("a reason")
+        go(page, "locks")
+        expect(page).to_have_title(re.compile("Locks"))
+        submit(page, label)
+
+    put(node, "bin/typed/k")
+    page = tabs.open(node, "keys?key=bin/typed/k")
+    press(page, "Delete")
+    confirm_elsewhere("Delete")
+    assert value_of(node, "bin/typed/k") is None
+    undo_newest(page, "bin/typed/")
+    confirm_elsewhere("Change 1 key")
+    assert value_of(node, "bin/typed/k") == b"v"
 
 
 def test_cancel_ends_the_retries_of_a_deletion(tabs, node):

@@ -38,7 +38,7 @@ export class InputError extends Error {}
  *     it for what precedes the write: Cancel then ends the action with an AbortError.
  * @param {function(): boolean} [options.isUnsaved] Whether the dialog has something that exists
  *     nowhere else. It then outlasts the Back button and a new login of the same user, and Cancel,
- *     Escape and the browser ask first. Without it, Cancel and Escape ask if text was typed.
+ *     Escape and the browser ask first. By default, that is so once text was typed.
  */
 export function dialog({ title, body, confirmLabel, danger, wide, fullscreen, action, isUnsaved }) {
   // A double click calls this twice if the dialog opens only after a request.
@@ -49,6 +49,7 @@ export function dialog({ title, body, confirmLabel, danger, wide, fullscreen, ac
   const submit = confirmLabel &&
     button(confirmLabel, { type: "submit", kind: danger ? "danger" : "primary" });
   const isLocked = () => cancel.ariaDisabled === "true";
+  const isAtRisk = () => isUnsaved?.() ?? (Boolean(confirmLabel) && hasTyped);
   let abortAction = null;
   let hasTyped = false;
   let isConfirmed = false;
@@ -57,8 +58,8 @@ export function dialog({ title, body, confirmLabel, danger, wide, fullscreen, ac
     if (isLocked()) return;
     abortAction?.();
     const question = { title: "Discard your changes?", body: "They have not been saved." };
-    const isAtRisk = confirmLabel && (isUnsaved?.() ?? hasTyped);
-    if (!isAtRisk || await confirm({ ...question, confirmLabel: "Discard" })) element.close();
+    const mustAsk = confirmLabel && isAtRisk();
+    if (!mustAsk || await confirm({ ...question, confirmLabel: "Discard" })) element.close();
   }
 
   async function unlessCancelled(promise) {
@@ -105,9 +106,9 @@ export function dialog({ title, body, confirmLabel, danger, wide, fullscreen, ac
   element.addEventListener("click", ignoreSecondClick, { capture: true });
   document.body.append(element);
   element.showModal();
-  const onUnload = (event) => isUnsaved() && event.preventDefault();
-  if (isUnsaved) addEventListener("beforeunload", onUnload);
-  dialogs.set(element, { owner: userName, discard, mustStay: () => isLocked() || isUnsaved?.() });
+  const onUnload = (event) => isAtRisk() && event.preventDefault();
+  addEventListener("beforeunload", onUnload);
+  dialogs.set(element, { owner: userName, discard, mustStay: () => isLocked() || isAtRisk() });
   return new Promise((resolve) => {
     element.addEventListener("close", () => {
       removeEventListener("beforeunload", onUnload);

@@ -43,7 +43,7 @@ export function showRevision(container, revision, filter, { user, navigate, onUn
   function drawHeader() {
     const options = { kind: "ghost", icon: "chevron-left", iconOnly: true, class: "history-back" };
     const mayWrite = user.permissions.admin || user.permissions.write.length > 0;
-    const undo = () => openUndo(revision, filter, { user, signal, onUndo });
+    const undo = () => openUndo(revision, filter, { user, onUndo });
     patch(header,
       button("Back to the timeline", { ...options, onclick: () => navigate({ revision: "" }) }),
       h(".history-title", h("h2", `Revision ${revision}`),

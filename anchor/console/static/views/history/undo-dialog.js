@@ -23,9 +23,9 @@ const MAX_NAME_BYTES = 200; // keeps the default message within its limit
 const VERBS = { put: "written", delete: "deleted", expire: "expired" };
 
 /** Open the dialog for the keys of a Filter. */
-export function openUndo(revision, filter, { user, signal: viewSignal, onUndo }) {
+export function openUndo(revision, filter, { user, onUndo }) {
   const closed = new AbortController();
-  const signal = AbortSignal.any([viewSignal, closed.signal]);
+  const { signal } = closed;
   const where = filter.name && ` in ${spell(filter.name.slice(0, MAX_NAME_BYTES))}`;
   const title = `Undo revision ${revision}${where}`;
   const [preview, message] = [h(".stack", loadingState("Checking the keys…")), messageField(title)];
