@@ -1,8 +1,8 @@
 """The ``edit`` subcommand: opens a value in the user's editor, and saves it by compare-and-swap.
 
 The temporary file is removed only if it holds nothing that the cluster lacks. After any other
-outcome, including a signal, it remains, unless it holds a secret. The dashboard edits files with
-the same code.
+outcome, including a signal, it remains, and the text of a secret is encrypted. The dashboard edits
+files with the same code.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from anchor.formats.syntax.checker import review_edit
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
@@ -72,7 +72,7 @@ def edit(client: Client, plan: RunSubcommand) -> int:
                 signal.signal(number, lambda received, _: sys.exit(128 + received))
         plain = decrypted(plan, key, original or b"")
         is_conversion = is_secret and bool(plain) and not was_encrypted
-        with _edited(editor, key, plain, plain, is_secret=is_secret) as edited:
+        with _edited(editor, key, plain, plain, plan.recipients) as edited:
             if edited is None and not is_conversion:
                 write(b"unchanged\n")
                 return OK
@@ -115,15 +115,18 @@ def edit_for_dashboard(
 
 @contextlib.contextmanager
 def _edited(
-    editor: str, key: bytes, stored: bytes, initial: bytes, *, is_secret: bool = False
+    editor: str, key: bytes, stored: bytes, initial: bytes, recipients: Sequence[str] = ()
 ) -> Iterator[bytes | None]:
-    """Let the user edit ``initial``. Yield the value to save, or None if it is the stored one."""
+    """Let the user edit ``initial``. Yield the value to save, or None if it is the stored one.
+
+    With ``recipients``, the text is a secret.
+    """
     try:
         file = _create_file(key, initial)
     except OSError as error:
         reason = f"cannot write a temporary file: {error.strerror or error}"
         raise _NotSavedError(f"{reason}; set TMPDIR to another directory") from None
-    is_saved = False
+    is_saved, is_secret = False, bool(recipients)
     try:
         _run_editor(editor, file)
         edited = _edited_value(file, initial)
@@ -134,10 +137,25 @@ def _edited(
             yield edited
         is_saved = True
     finally:
-        if is_saved or is_secret or not _has_changes(file, initial):
+        if is_saved or not _has_changes(file, initial):
             shutil.rmtree(file.parent, ignore_errors=True)
+        elif is_secret:
+            _keep_encrypted(key, file, initial, recipients)
         else:
             print_error(f"edit {os.fsdecode(key)}: your text is kept in {file}")
+
+
+def _keep_encrypted(key: bytes, file: Path, initial: bytes, recipients: Sequence[str]) -> None:
+    """Replace the file, and whatever the editor has left beside it, with the encrypted text."""
+    from anchor.client.encryption import encrypt  # noqa: PLC0415 - rarely needed
+
+    with contextlib.suppress(_NotSavedError, OSError):
+        try:
+            text = _edited_value(file, initial)
+        finally:
+            shutil.rmtree(file.parent, ignore_errors=True)
+        kept = _create_file(key, encrypt(text, recipients))
+        print_error(f"edit {os.fsdecode(key)}: your text is kept; 'decrypt < {kept}' shows it")
 
 
 def _find_editor() -> str:
@@ -216,8 +234,7 @@ def _confirm(
         if is_secret:  # The details can quote the value.
             warning = "the edit seems to break the value's format"
         print_error(f"warning: {warning}")
-        question = "Save it anyway?" + " If not, your edit is lost." * is_secret
-        if may_ask() and not ask(question):
+        if may_ask() and not ask("Save it anyway?"):
             raise _NotSavedError("not confirmed")
 
 
@@ -245,8 +262,8 @@ SUBCOMMANDS = {
         "saved is kept in a file, which the error names. Unless the value ended with a newline, "
         "one final newline is removed, because most editors add it. If the edit breaks JSON, "
         "YAML, TOML, a number or a boolean, edit asks first, or warns if there is no terminal. "
-        "An encrypted value needs an identity and all of its recipients, and its text is never "
-        "kept.",
+        "An encrypted value needs an identity and all of its recipients, and its text is kept "
+        "only in encrypted form.",
         examples=("anchor.pyz edit app/db/host",), page="keys",
         options=(MESSAGE_OPTION, IDENTITY_OPTION, *RECIPIENT_OPTIONS),
         check=check_key, what_to_check="the key",

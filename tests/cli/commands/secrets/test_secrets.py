@@ -284,11 +284,15 @@ def test_import_encrypts_for_all_recipients(anchor, client, key, ann, bob, tmp_p
 )
 def test_edit_leaves_no_plain_text_behind(shell, client, key, ann, tmp_path, ending, code):
     (temporary := tmp_path / "tmp").mkdir()
-    editor = f'echo ! >> "$1"; {ending}'
+    editor = f'echo ! >> "$1"; cp "$1" "$1~"; {ending}'
     done = shell("edit", key, ann.identity, ann.recipient, VISUAL=editor, TMPDIR=str(temporary))
     assert done.returncode == code
     assert opened(client, key, ann) == (SECRET if code else SECRET + b"!")
-    assert not list(temporary.iterdir())
+    kept = [each for each in temporary.rglob("*") if each.is_file()]
+    assert len(kept) == bool(code)
+    for file in kept:
+        assert (SECRET in file.read_bytes(), bytes(file) in done.stderr) == (False, True)
+        assert shell("decrypt", ann.identity, stdin=file.read_bytes()).stdout == SECRET + b"!"
 
 
 def test_edit_needs_both_keys_and_converts_a_plain_value(shell, client, key, ann):
