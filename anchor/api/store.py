@@ -16,6 +16,7 @@ from anchor.api.auth.authorized_watches import AuthorizedWatches
 from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.issuer_keys import IssuerKeys
 from anchor.api.auth.ownership import SessionOwnership
+from anchor.api.auth.usage_report import TOPIC, UsageReporter
 from anchor.api.auth.user_admin import UserAdmin, member_ids
 from anchor.node.store import Store
 from anchor.security.access_policy import AccessPolicy
@@ -69,6 +70,7 @@ def with_authorization(
     requests = AuthorizedRequests(source, authorizer, ownership)
     admin = authorized_admin(store.admin, authorizer, certificate)
     store.admin.inspection.register("status", lambda _parameters: admin.status())
+    store.admin.inspection.register(TOPIC, UsageReporter(store, access).report)
     user_admin = UserAdmin(store, access, timeout_seconds, authorizer.audit)
     issuer_keys = IssuerKeys(store, user_admin, authorizer.audit)
     return ApiStore(

@@ -18,6 +18,7 @@ import time
 from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import Enum
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from weakref import WeakSet
 
@@ -25,6 +26,7 @@ from anchor.conventions.bounded_cache import BoundedCache
 from anchor.conventions.points import format_time
 from anchor.security.issuers import Claims, Rejection, is_jwt
 from anchor.security.permissions import ALL_PERMISSIONS, Permissions
+from anchor.security.token_usage import TokenUsage
 from anchor.security.users import Accounts, hash_token, token_id
 
 if TYPE_CHECKING:
@@ -166,6 +168,8 @@ class Caller:
     So does a caller whose credentials were revoked, and ``revocation`` tells those requests why.
 
     A JWT has ``claims`` if it is verified, and a ``rejection`` if it grants no access.
+
+    Only a valid stored token has ``usage``, in which each request must record itself.
     """
 
     token: bytes | None = None
@@ -183,6 +187,7 @@ class Caller:
     permissions: Permissions | None = None
     reads: tuple[bytes, ...] = ()
     writes: tuple[bytes, ...] = ()
+    usage: TokenUsage | None = None
 
     @property
     def users(self) -> tuple[str, ...]:
@@ -193,6 +198,18 @@ class Caller:
         """Set the permissions and the prefixes derived from them."""
         self.permissions = permissions
         self.reads, self.writes = ((), ()) if permissions is None else permissions.prefixes()
+
+    def record_use(self, address: str) -> None:
+        """Record a use of the token. The hot paths inline this, which saves a call."""
+        if self.usage:
+            self.usage.record(address)
+
+    def open_stream(self, address: str) -> Callable[[], None]:
+        """Count a watch or another long request for the token; return the function that ends it."""
+        if not self.usage:
+            return lambda: None
+        self.usage.streams[address] += 1
+        return partial(self.usage.release, address)
 
 
 NO_CALLER = Caller()
@@ -223,6 +240,7 @@ class AccessPolicy:
         self.on_unknown_key: Callable[[str], None] = lambda _issuer: None
         # The callers whose tokens will expire. An expiry does not change the records' version.
         self.expiring_callers: WeakSet[Caller] = WeakSet()
+        self.token_usage: dict[bytes, TokenUsage] = {}  # by hash, for stored tokens only
 
     @property
     def accounts(self) -> Accounts:
@@ -230,6 +248,8 @@ class AccessPolicy:
         version = self.records.access_version
         if self._accounts.version != version:
             self._accounts = Accounts.load(version, self.records.access())
+            for token_hash in self.token_usage.keys() - self._accounts.tokens.keys():
+                del self.token_usage[token_hash]
         return self._accounts
 
     @property
@@ -286,6 +306,7 @@ class AccessPolicy:
             return
         accounts = self.accounts
         caller.version = accounts.version
+        caller.usage = self._usage_of(caller.token_hash)  # also while open: a watch outlasts that
         if self.is_open:
             caller.name, caller.identity = "", b""
             caller.set_permissions(ALL_PERMISSIONS)
@@ -319,6 +340,11 @@ class AccessPolicy:
         if known_as and caller.permissions is None:
             caller.has_expired = True
             caller.revocation = _revocation(known_as, basis, caller.token_hash, accounts)
+
+    def _usage_of(self, token_hash: bytes) -> TokenUsage | None:
+        if not self.accounts.token_user(token_hash):
+            return None
+        return self.token_usage.setdefault(token_hash, TokenUsage())
 
     def _refresh_from_jwt(self, caller: Caller, accounts: Accounts, *, was_known: bool) -> None:
         result: Claims | Rejection

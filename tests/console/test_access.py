@@ -2,6 +2,7 @@
 
 import json
 import re
+from contextlib import closing
 
 from playwright.sync_api import expect
 
@@ -141,6 +142,31 @@ def test_the_last_administrator_stays_and_other_users_cannot_see_the_view(
         own.click()
         click(page, "Revoke")
         expect(page.get_by_label("Token", exact=True)).to_be_visible()
+
+
+def test_a_token_shows_its_last_use_and_its_watches(tabs, secure_cluster):
+    node = secure_cluster.nodes[0]
+    used, idle = (new_token(node, "access-usage", "usage/") for _ in range(2))
+    with closing(node.connection(60)) as watch:
+        watch.request("GET", "/watch?key=usage/k", None, {"Authorization": used["token"]})
+        with watch.getresponse():
+            page = tabs.open(node, "access?user=access-usage")
+            rows = page.get_by_role("table", name="Tokens").get_by_role("row")
+            held = re.compile("Used .* from 127.0.0.1Held by 1 watch from 127.0.0.1")
+            expect(rows.filter(has_text=used["id"])).to_contain_text(held)
+    expect(rows.filter(has_text=idle["id"])).to_contain_text("Not used since")
+
+    def without_a_member(route):
+        listing = route.fetch().json()
+        for token in (token for user in listing["users"] for token in user["tokens"]):
+            token["usage"]["known_since"] = None
+        route.fulfill(json=listing | {"missing": [{"id": "node9", "detail": "it is down"}]})
+
+    page.route(re.compile(r"/users\?usage"), without_a_member)
+    expect(rows.filter(has_text=idle["id"])).to_contain_text("Last use unknown")
+    expect(rows.filter(has_text=used["id"])).to_contain_text("or later")
+    expect(page.get_by_text("The use of tokens on node9 is unknown: it is down.")).to_be_visible()
+    page.unroute_all(behavior="wait")
 
 
 def test_an_open_node_explains_how_to_enable_access_control(tabs, cluster):

@@ -79,6 +79,15 @@ def test_an_old_member_ignores_a_block_keeps_it_and_can_lift_it(tmp_path, mixed,
     assert json.loads(old.request("GET", "/users")[2])["blocked"] == ["corp:ann"]
 
 
+def test_token_list_knows_nothing_of_an_old_member(mixed, anchor):
+    new, old = mixed.nodes
+    token = new_token(new, "shop", "shop/")
+    eventually("it is used", lambda: request_as(old, token["token"], "GET", "/kv/shop/k") == 404)
+    for node in mixed.nodes:
+        (row,) = [line for line in anchor(node, "token", "list").splitlines() if "shop" in line]
+        assert row.split()[4:6] == ["unknown", "unknown"]
+
+
 def test_bench_lets_no_old_member_choose_a_prefix(tmp_path, mixed):
     old = mixed.nodes[1]
     (token := tmp_path / "token").write_text(new_token(old, "shop", "shop/")["token"])

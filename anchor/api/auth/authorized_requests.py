@@ -110,7 +110,11 @@ class AuthorizedRequests:
         """
         if self._access.is_open or self._is_known_allowed(_get_caller(), request):
             self._forward(copy_context(), request, on_done)
-        elif (renewal := self._allowed_renewal(_get_caller(), request)) is not None:
+            return
+        caller = _get_caller()
+        if caller.usage:  # A stream of keep-alives is authenticated only when it opens.
+            caller.usage.record(client_address.get())
+        if (renewal := self._allowed_renewal(caller, request)) is not None:
             run: Callable[..., None] = copy_context().run
             self._store.submit(renewal, partial(run, self._complete_renewal, request, on_done))
         else:
@@ -139,6 +143,8 @@ class AuthorizedRequests:
         caller = self._access.caller(token, cert_user)
         if not caller.name or caller.permissions is None:
             return False
+        if caller.usage:
+            caller.usage.record(host)
         if isinstance(request, _COMMANDS):
             request = request._replace(author=author_tag(caller.name, message))
         context = context_template(caller, host).copy()  # It cannot be entered twice at once.

@@ -9,7 +9,6 @@ from __future__ import annotations
 import time
 from contextlib import contextmanager
 from contextvars import copy_context
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.responses import Problem
@@ -60,6 +59,7 @@ class Subscriber:
         if not subscribers.counts.admits(MAX_SUBSCRIBERS, self._client):
             raise Problem(503, "overloaded", "too many clients wait for events", retryable=True)
         subscribers.counts.add(self._client)
+        self._end_stream = current_caller.get().open_stream(client_address.get())
         self._subscribers = subscribers
         self._context = copy_context()  # it has the caller
         self._closed = False
@@ -70,6 +70,7 @@ class Subscriber:
         if not self._closed:
             self._closed = True
             self._subscribers.counts.remove(self._client)
+            self._end_stream()
 
     def await_after(self, since: int, seconds: float) -> list[Event]:
         """Wait for the events after number ``since``. Return an empty list on timeout."""
@@ -121,7 +122,13 @@ class WatchLimit:
         """Count a slot for the current client, and return the function that releases it."""
         client = _current_client()
         self.counts.add(client)
-        return partial(self.counts.remove, client)
+        end_stream = current_caller.get().open_stream(client_address.get())
+
+        def release() -> None:
+            self.counts.remove(client)
+            end_stream()
+
+        return release
 
     @contextmanager
     def slot(self) -> Iterator[None]:

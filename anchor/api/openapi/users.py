@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from anchor.api.auth.usage_report import MAX_ADDRESSES
 from anchor.api.openapi import common
 from anchor.api.openapi.common import (
     array,
@@ -43,6 +44,22 @@ _TOKEN_FIELDS = {
         text("`administrator`, or `open` if anybody could create it. Null if it was not recorded.")
     ),
 }
+_USAGE = record(
+    {
+        "last_used": nullable(count("The last use that a member knows, in seconds since 1970.")),
+        "address": nullable(text("The address of that client, or of its proxy.")),
+        "known_since": nullable(
+            count("No use after this time is missing. Null while any member is `missing`.")
+        ),
+        "watches": count("The open watches, waits for locks and other streams with this token."),
+        "watch_addresses": array(text(), f"Up to {MAX_ADDRESSES} addresses of their clients."),
+    },
+    "What the members have seen of the token. Only `GET /users?usage=true` has it.",
+)
+_MISSING = array(
+    record({"id": text(), "error": text(), "detail": text()}),
+    "With `usage=true`, the members that cannot report the use of tokens, and why.",
+)
 _TOKEN_OPTIONS = {
     "ttl": text(f"A duration such as `30d`, in whole seconds up to `{MAX_TTL_DAYS}d`."),
     "label": text("What the token is for.", maxLength=MAX_LABEL_LENGTH),
@@ -102,11 +119,14 @@ PATHS = {
                     content(
                         record(
                             {"users": array(ref("User")), "roles?": _ROLES, "blocked?": _BLOCKED}
+                            | {"missing?": _MISSING}
                         )
                     ),
                 ),
+                400: problem("`bad_request`: `usage` is neither `true` nor `false`."),
                 **common.CLUSTER_ERRORS,
             },
+            (parameter("query", "usage?", flag("Ask all members about the use of each token.")),),
         )
     },
     "/users/{name}": {
@@ -197,7 +217,7 @@ SCHEMAS = {
             "name": text(),
             **_PERMISSIONS,
             "roles": array(text(), "Its etcd roles, which add further permissions."),
-            "tokens": array(record(_TOKEN_FIELDS)),
+            "tokens": array(record({**_TOKEN_FIELDS, "usage?": _USAGE})),
         }
     ),
     "Caller": record(

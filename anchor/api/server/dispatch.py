@@ -316,6 +316,8 @@ class Dispatcher:
             or caller.has_expired
         ):
             rejection = self._authenticate(connection, method, target, token)
+        elif caller.usage:
+            caller.usage.record(connection.host)
         response: Response | StreamedResponse
         if rejection is not None:
             response, connection.large_response = rejection, None

@@ -261,7 +261,7 @@ class LockProtocol:
                 turn = await self._queue.open_turn(self._key, heartbeat, budget)
             with contextlib.closing(turn):
                 if (state := await turn.next_state(heartbeat + margin)) is not None:
-                    while state == WAITING and clock() < deadline:
+                    while state == WAITING and clock() < deadline and not turn.has_old_token:
                         await self._keep_position(session, deadline, backoff, 0.8 * interval)
                         due_at = session.used_at + _HEARTBEAT_FRACTION * session.ttl_seconds
                         silence = min(heartbeat, max(interval, due_at - clock())) + margin

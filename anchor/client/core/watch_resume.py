@@ -13,6 +13,9 @@ It relies on these properties of ``/watch``:
 5. The node that was used last is tried last, because a node can accept connections and report its
    status but send no changes.
 6. Whitespace before a line is a keepalive from a node that has not yet reached our revision.
+
+After the token file has changed, the watch opens a new stream before it closes the old one. A
+mistake in the file therefore does not end a watch whose token is still valid.
 """
 
 from __future__ import annotations
@@ -39,6 +42,9 @@ if TYPE_CHECKING:
 
 MAX_SILENCE_SECONDS = 12.0
 """The initial silence limit. A healthy node sends something at least every 5 seconds."""
+
+TOKEN_CHECK_SECONDS = 4.0
+"""The least time between two checks of the token file. An idle watch checks at each keepalive."""
 
 _UNLIMITED = TimeBudget.start(math.inf)
 
@@ -92,6 +98,7 @@ class ResumingWatch:
         self._silence_seconds = MAX_SILENCE_SECONDS
         self._stream: Stream | None = None
         self._received_at = 0.0
+        self._token_checked_at = -math.inf
         self._used_endpoints: list[str] = []  # since the last line; the latest is last
         self._has_received_line = False  # on the current connection
         self._is_loss_reported = False
@@ -103,7 +110,7 @@ class ResumingWatch:
 
     async def start(self) -> None:
         """Open the stream at ``since``, or at the current revision. Call it once, first."""
-        self._response = await self._open()
+        self._response = await self._open(self._used_endpoints)
         self._received_revision = self.revision = revision_of(self._response)
 
     async def next(self) -> Change | None:
@@ -164,6 +171,9 @@ class ResumingWatch:
         if self._stream is None:
             await self._reconnect()
             return
+        if clock() >= self._token_checked_at + TOKEN_CHECK_SECONDS:
+            await self._take_up_new_token(self._stream)
+            return
         try:
             chunk = await self._stream.read_chunk(self._silence_seconds)
         except Unreachable:
@@ -183,6 +193,19 @@ class ResumingWatch:
             raise
         if self._ready and isinstance(self._ready[-1], int):
             await self._refresh_members()
+
+    async def _take_up_new_token(self, old: Stream) -> None:
+        """Replace the stream if its token file has changed. After a failure, keep the old one."""
+        try:
+            if old.has_old_token:
+                self._response = await self._open(avoided=[])
+                self._partial_line, self._incomplete = [], []
+                old.abort()
+                old.close()
+        except ClientError:
+            pass  # The next check tries again.
+        finally:
+            self._token_checked_at = clock()
 
     def _process_chunk(self, chunk: bytes) -> None:
         lines, end, rest = chunk.rpartition(b"\n")
@@ -216,14 +239,14 @@ class ResumingWatch:
         except PARSE_ERRORS:
             raise not_anchor(self._response) from None
 
-    async def _open(self) -> Response:
+    async def _open(self, avoided: list[str]) -> Response:
         """Open a stream at any node, after the last complete revision. Raises ClientError."""
         parameters = dict(self._parameters)
         if self._received_revision is not None:
             parameters["since"] = str(self._received_revision)
         request = Request("GET", f"/watch?{urlencode(parameters)}", is_streaming=True)
         budget = TimeBudget.start(*self._timeouts)
-        response = await self._caller.call(request, budget, self._used_endpoints)
+        response = await self._caller.call(request, budget, avoided)
         if response.stream is None:
             raise not_anchor(response)
         if not response.headers.get("X-Revision", "").isdecimal():
@@ -254,7 +277,7 @@ class ResumingWatch:
             await self._backoff.pause()
         while not self._closed:
             try:
-                self._response = await self._open()
+                self._response = await self._open(self._used_endpoints)
             except ClientError as error:
                 if self._revocation and isinstance(error, Refused) and error.status == 401:
                     revoked = Refused(error.code, self._revocation, error.status)

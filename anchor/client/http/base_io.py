@@ -68,6 +68,11 @@ class Stream:
         self._body = body
         self._silent_since: float | None = None
 
+    @property
+    def has_old_token(self) -> bool:
+        token = self._connection.token
+        return token is not None and token.is_from_changed_file
+
     async def read_chunk(self, seconds: float) -> bytes:
         # Measure the silence across calls, so that repeated short, canceled waits add up.
         if self._silent_since is None:

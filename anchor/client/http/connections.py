@@ -209,6 +209,10 @@ class Stream(Protocol):
     should_leave: Callable[[], Awaitable[bool]] | None
     """If set, it is called at intervals during a long silence, and True makes the read fail."""
 
+    @property
+    def has_old_token(self) -> bool:
+        """Whether the token file has changed since this stream was opened."""
+
     async def read_chunk(self, seconds: float) -> bytes:
         """Wait up to ``seconds`` for a chunk, empty at the end. Raises Unreachable on failure."""
 

@@ -50,7 +50,7 @@ from anchor.event_loop.request_trace import (
     spawn_with_context,
     stream_reporter,
 )
-from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement
+from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement, current_caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterator
@@ -469,8 +469,12 @@ class GrpcServer:
             self._identify(connection, call)
             call.uncounted = b""
             self.accounting.count(connection.client.host, call)
-            with require_leader(self._store) if call.head.requires_leader else nullcontext():
-                call.handler.execute(requests, _StreamSender(connection, call))
+            end_stream = current_caller.get().open_stream(connection.client.host)
+            try:
+                with require_leader(self._store) if call.head.requires_leader else nullcontext():
+                    call.handler.execute(requests, _StreamSender(connection, call))
+            finally:
+                end_stream()
             connection.finish(call)
         except EtcdError as error:
             connection.finish(call, error.code, error.text)

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import json
+import socket
 from collections.abc import Iterator
 
 import pytest
 
 from tests.api.auth.support import status_as
 from tests.api.serving import Client, Server, serving
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
 
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    """Yield a server with three users."""
-    with serving({"TEST_USERS": "ann,bob,eve"}) as running:
+    """Yield a server with three users and an administrator."""
+    with serving({"TEST_USERS": "ann,bob,eve", "TEST_ADMIN": "root"}) as running:
         yield running
 
 
@@ -48,6 +50,48 @@ def test_etcd_clients_are_denied_with_etcd_errors_on_both_paths(
         message = f"etcdserver: {text}"
         assert response.problem == {"error": message, "message": message, "code": code}
         assert not [name for name in response.headers if name.startswith("x-")]
+
+
+def usage_of(server: Server, user: str) -> dict[str, object]:
+    request = b"GET /users?usage=true HTTP/1.1\r\nHost: h\r\nAuthorization: root\r\n\r\n"
+    users = json.loads(server.exchange(request).body)["users"]
+    return next(each for each in users if each["name"] == user)["tokens"][0]["usage"]
+
+
+@pytest.mark.parametrize(
+    ("request_line", "body"),
+    [
+        ("GET /kv/ann/none", ""),
+        ("PUT /kv/ann/used", "x"),
+        ("POST /v3/kv/range", '{"key":"YW5u"}'),
+        ("GET /kv?prefix=ann", ""),
+    ],
+)
+def test_each_request_on_a_connection_is_a_use(
+    server: Server, request_line: str, body: str
+) -> None:
+    with server.client() as first, server.client() as second:
+        second.sock.close()
+        second.sock = socket.create_connection(first.sock.getpeername(), 60, ("127.0.0.2", 0))
+        for client in (first, second) * 3:
+            assert status_as(client, "ann", request_line, body) in {200, 404}
+            assert usage_of(server, "ann")["address"] == client.sock.getsockname()[0]
+
+
+@pytest.mark.parametrize(
+    ("request_line", "body"),
+    [
+        ("GET /watch?prefix=eve", ""),
+        ("GET /watch?prefix=eve&since=99999", ""),
+        ("POST /v3/watch", '{"create_request":{"key":"ZXZl"}}'),
+    ],
+)
+def test_a_stream_holds_its_token(server: Server, request_line: str, body: str) -> None:
+    fields = f"Host: h\r\nAuthorization: eve\r\nContent-Length: {len(body)}"
+    with server.client() as client:
+        client.send(f"{request_line} HTTP/1.1\r\n{fields}\r\n\r\n{body}".encode())
+        eventually("it is counted", lambda: usage_of(server, "eve")["watches"] == 1)
+    eventually("it is released", lambda: usage_of(server, "eve")["watches"] == 0)
 
 
 def test_idempotency_keys_are_scoped_to_their_user(client: Client) -> None:

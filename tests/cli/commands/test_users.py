@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import stat
 import subprocess
 import time
@@ -79,7 +80,8 @@ def test_the_list_shows_a_tokens_label_and_expiry(anchor):
     assert (token["label"], token["expires"] - token["created"]) == ("nightly build", 30 * 86_400)
     expiry = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(token["expires"]))
     assert f"ID {token['id']} and expires at {expiry}" in created.stderr.decode()
-    assert f"{expiry}  nightly build\n" in anchor("token", "list").stdout.decode()
+    row = rf"{expiry} +not since \S+Z +0 +nightly build\n"
+    assert re.search(row, anchor("token", "list").stdout.decode())
     assert anchor("token", "new", "ci", "--ttl", "0").returncode == 2
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import json
 import queue
+import re
 import subprocess
+import time
 from contextlib import ExitStack
 
 import pytest
@@ -19,7 +21,7 @@ from anchor.conventions.effects import Effect
 from anchor.tui.model.watcher import WatchThread
 from tests.cli import processes
 from tests.cluster import forking
-from tests.cluster.harness.secure import make_secure, new_token, running_secure_cluster
+from tests.cluster.harness.secure import make_secure, new_token, request_as, running_secure_cluster
 from tests.cluster.processes import NodeProcess
 from tests.security.pki import create_pki
 from tests.support.ports import free_ports
@@ -53,6 +55,12 @@ class Secret:
         old = self.token
         self.replace()
         self.revoke(old)
+
+    def watches(self):
+        """Return the number of watches of each of the user's tokens, by ID."""
+        users = json.loads(self.node.request("GET", "/users?usage=true")[2])["users"]
+        (tokens,) = [user["tokens"] for user in users if user["name"] == self.user]
+        return {token["id"]: token["usage"]["watches"] for token in tokens}
 
     def client(self, **options):
         return Client(self.endpoint, **self.options | options)
@@ -235,6 +243,69 @@ def test_subcommands_and_their_commands_outlast_a_rotation(secret, tmp_path):
         assert (runner.wait(60), cron.wait(60)) == (1, 1)
 
 
+def test_watches_and_waits_release_the_old_token_before_it_is_revoked(secret):
+    name = secret.prefix + "app/"
+    environment = processes.environment(
+        ANCHOR_ENDPOINTS=secret.endpoint,
+        ANCHOR_CA=str(secret.options["ca"]),
+        ANCHOR_TOKEN_FILE=str(secret.path),
+    )
+
+    async def main(stack):
+        def start(*words):
+            command = [*processes.COMMAND, *words]
+            process = stack.enter_context(forking.Popen(command, env=environment))
+            stack.callback(process.terminate)
+            return process
+
+        async def await_watches(expected):
+            condition = f"the watches are {expected}", lambda: secret.watches() == expected
+            await asyncio.to_thread(eventually, *condition)
+
+        async with (
+            aio.Client(secret.endpoint, **secret.options) as client,
+            client.lock(secret.prefix + "lock"),
+            client.watch(name + "K") as watch,
+        ):
+            change = asyncio.ensure_future(anext(watch))
+            started = [
+                start("watch", name + "K"),
+                start("lock", secret.prefix + "lock", "--", "true"),
+            ]
+            old = secret.token
+            await await_watches({old["id"]: 3})
+            secret.replace()
+            await await_watches({old["id"]: 0, secret.token["id"]: 3})
+            await client.put(name + "K", "1")
+            assert (await change).value == b"1"
+            assert [process.poll() for process in started] == [None, None]
+
+    with ExitStack() as stack:
+        asyncio.run(main(stack))
+
+
+def test_a_watch_changes_its_token_without_losing_or_repeating_a_change(secret):
+    key = secret.prefix + "k"
+    with secret.client() as client, client.watch(key) as watch:
+        old = secret.token
+        client.put(key, "1")
+        secret.replace()
+        assert next(watch).value == b"1"
+        moved = {old["id"]: 0, secret.token["id"]: 1}
+        eventually("the watch has moved", lambda: secret.watches() == moved)
+        client.put(key, "2")
+        assert next(watch).value == b"2"
+
+
+def test_a_wrong_token_in_the_file_does_not_end_a_watch(secret, monkeypatch):
+    monkeypatch.setattr(token_file, "NEW_TOKEN_SECONDS", 0)
+    key = secret.prefix + "k"
+    with secret.client() as client, client.watch(key) as watch:
+        client.put(key, "1")
+        secret.path.write_text("anchor_wrong")
+        assert next(watch).value == b"1"
+
+
 def test_lock_says_that_its_token_was_revoked(secret):
     options = f"--endpoints={secret.endpoint}", f"--ca={secret.options['ca']}"
     words = "lock", secret.prefix, "--ttl=6s", *options, "--", "sh", "-c", "echo held; read _"
@@ -278,7 +349,7 @@ def test_a_lock_is_renewed_with_the_new_token(secret):
 def test_the_manuals_rotation_and_replacement_of_a_dead_host(tmp_path):
     certificates = create_pki(tmp_path / "secure", "node1", "node2", "node3")
     with running_secure_cluster(certificates, 3) as cluster:
-        first, _, dead = cluster.nodes
+        first, second, dead = cluster.nodes
         variables = {
             "ANCHOR_ENDPOINTS": f"localhost:{first.http_port}",
             "ANCHOR_CA": str(certificates / "ca.crt"),
@@ -292,15 +363,35 @@ def test_the_manuals_rotation_and_replacement_of_a_dead_host(tmp_path):
 
         old = new_token(first, "billing", "app/")
         (tmp_path / "billing.token").write_text(run("token", "new", "billing"))
+
+        def await_listed(usage):  # A slow member's use is unknown meanwhile.
+            row = rf"{old['id']} +billing +\S+ +never +{usage} +0 "
+            eventually(f"it lists {usage}", lambda: re.search(row, run("token", "list")))
+
+        await_listed(r"not since \S+Z")
+        eventually(
+            "it is used", lambda: request_as(second, old["token"], "GET", "/kv/app/k") == 404
+        )
+        await_listed(r"\S+Z from 127.0.0.1")
         run("token", "revoke", old["id"])
         as_billing = f"--token-file={tmp_path}/billing.token"
         run("put", "app/k", "kept", as_billing)
 
         dead.kill()
         cluster.nodes.remove(dead)
+        eventually("a leader is elected", cluster.find_leader)
+        listed = processes.run("token", "list", "--timeout=30s", **variables)
+        assert b"the use of tokens on node3 is unknown" in listed.stderr
+        assert (b"or later" in listed.stdout, b"not since" in listed.stdout) == (True, False)
+        removed_after = int(time.time())
         removed = processes.run("member", "remove", "node3", "--timeout=30s", **variables)
         assert (removed.returncode, removed.stdout) == (0, b"OK\n")
         assert b"the certificate of node3 stays valid" in removed.stderr
+
+        def known_since():
+            return json.loads(run("token", "list", "--json"))["tokens"][0]["usage"]["known_since"]
+
+        assert eventually("both members report", known_since) >= removed_after
         run("secure", "add", str(certificates), "--node=node4=127.0.0.1")
         new = NodeProcess("node4", tuple(free_ports(2)), tmp_path / "node4", [first.address])
         make_secure(new, certificates)

@@ -56,7 +56,15 @@ class Client(RawClient):
 
     def await_first_message(self, path, request, **metadata):
         """Start a call of any kind, and fail if it ends without a response message."""
-        stream_id = self._start(path, request, **metadata)
+        self.await_message(self._start(path, request, **metadata))
+
+    def open_stream(self, path, **metadata):
+        """Start a call whose requests follow later, and return its stream's ID."""
+        stream_id = next(self._stream_ids)
+        self.send(frame(HEADERS, END_HEADERS, stream_id, self.block(path, **metadata)))
+        return stream_id
+
+    def await_message(self, stream_id):
         with gevent.Timeout(TIMEOUT_SECONDS):
             for kind, flags, stream, content in self.frames():
                 if stream == stream_id and kind == DATA:

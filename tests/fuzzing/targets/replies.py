@@ -80,6 +80,7 @@ class FakeStream:
     """A fake response stream for a watch."""
 
     endpoint = ENDPOINT
+    has_old_token = False
 
     def __init__(self, received: bytes) -> None:
         self._unread = received

@@ -31,6 +31,8 @@ def state_of(node, key):
 class TurnStream:
     """Connects a waiting process to a node. A node that fails goes silent."""
 
+    has_old_token = False
+
     def __init__(self, process, node, path, deliver):
         query = parse_qs(path.partition("?")[2])
         self.endpoint = node.id

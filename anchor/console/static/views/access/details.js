@@ -5,7 +5,7 @@ import { badge, card, timestamp, toneIcon } from "../../components/display.js";
 import { emptyState } from "../../components/states.js";
 import { table } from "../../components/table.js";
 import { h } from "../../lib/dom.js";
-import { formatAgo, formatDuration } from "../../lib/format.js";
+import { formatAgo, formatDuration, plural } from "../../lib/format.js";
 import { spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { FLAGS, rulesOf, scopeOf } from "./grants.js";
@@ -16,8 +16,9 @@ import { FLAGS, rulesOf, scopeOf } from "./grants.js";
  * @param {object} user
  * @param {{isSelf: boolean, tokenId: string|null}} login How the user relates to this tab's login.
  * @param {import("./actions.js").Actions} actions
+ * @param {{id: string, detail: string}[]} [silent] The members that cannot report on tokens.
  */
-export function userDetails(user, { isSelf, tokenId }, actions) {
+export function userDetails(user, { isSelf, tokenId }, actions, silent = []) {
   const heading = h(
     ".row.access-heading",
     h("h2.wrap", user.name),
@@ -25,7 +26,7 @@ export function userDetails(user, { isSelf, tokenId }, actions) {
     h(".spacer"),
     button("Delete user", { icon: "trash", small: true, onclick: () => actions.deleteUser(user) }),
   );
-  return [heading, permissionsCard(user, actions), tokensCard(user, tokenId, actions)];
+  return [heading, permissionsCard(user, actions), tokensCard(user, tokenId, actions, silent)];
 }
 
 function permissionsCard(user, actions) {
@@ -71,7 +72,23 @@ function expiry({ expires }) {
   return timestamp(1000 * expires, () => `in ${formatDuration(seconds)}`);
 }
 
-function tokensCard(user, tokenId, actions) {
+function lastUse({ last_used: used, address, known_since: since }) {
+  if (since && (used ?? 0) < since) return ["Not used since ", timestamp(1000 * since)];
+  if (!used) return "Last use unknown";
+  return ["Used ", timestamp(1000 * used, formatAgo), ` from ${address}`, !since && ", or later"];
+}
+
+/** Return the lines on a token's use. A node of 0.11.0 reports none. */
+function usageLines(usage = {}) {
+  const { watches, watch_addresses: addresses, known_since: since } = usage;
+  const held = () => `${since ? "" : "at least "}${plural(watches, "watch", "watches")}`;
+  return [
+    h(".muted.small", lastUse(usage)),
+    watches > 0 && h(".small", `Held by ${held()} from ${addresses.join(", ")}`),
+  ];
+}
+
+function tokensCard(user, tokenId, actions, silent) {
   const onclick = () => actions.createToken(user);
   const create = button("New token", { icon: "plus", small: true, onclick });
   const revoke = ({ id }) =>
@@ -80,11 +97,15 @@ function tokensCard(user, tokenId, actions) {
       "aria-label": `Revoke ${id}`,
       onclick: () => actions.revokeToken(user, id, id === tokenId),
     });
-  const name = ({ id, label }) =>
-    h(".row", h("code", id), label, id === tokenId && badge("this login", "info"));
+  const name = ({ id, label, usage }) => [
+    h(".row", h("code", id), label, id === tokenId && badge("this login", "info")),
+    usageLines(usage),
+  ];
+  const gap = ({ id, detail }) =>
+    h("p.access-note.wrap", `The use of tokens on ${id} is unknown: ${detail}.`);
   const age = ({ created }) => (created ? timestamp(1000 * created, formatAgo) : "unknown");
   const columns = [
-    { label: "ID and label", cell: name, grow: true },
+    { label: "Token", cell: name, grow: true },
     { label: "Created", cell: age, optional: true },
     { label: "Expires", cell: expiry },
     { label: "Actions", cell: revoke, hideLabel: true },
@@ -98,5 +119,6 @@ function tokensCard(user, tokenId, actions) {
   return card(
     { title: "Tokens", subtitle, actions: create, flush: true },
     table({ label: "Tokens", columns, rows: user.tokens, key: ({ id }) => id, empty }),
+    user.tokens.length > 0 && silent.map(gap),
   );
 }
