@@ -47,6 +47,8 @@ def enter(terminal, keys, expected):
 
 def show(terminal, key):
     terminal.submit(f":get {key}")
+    # A frame is drawn downwards, so the previous key may be visible for as long as the prompt.
+    terminal.until(lambda text: f":get {key}" not in text)
     terminal.until(lambda text: "port=80" in text and "8080" not in text)
 
 
