@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import re
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -19,6 +20,7 @@ from anchor.client.discovery.listing import (
 )
 from anchor.client.sync_io import run_sync
 from anchor.conventions.instance_states import state_prefix
+from anchor.conventions.jobs import parse_job
 from anchor.conventions.rollouts import digest_of
 from anchor.conventions.text import is_encrypted, printable
 from anchor.formats.keys import Keys
@@ -30,6 +32,9 @@ if TYPE_CHECKING:
     from anchor.client import Client, ClientError, Entry, HistoryChange
     from anchor.client.config.snapshot import ConfigUpdate
 
+# It ends with the ID of a session or a lease. A shorter ID was chosen, and may name a setting.
+_LOCK_KEY = re.compile(rb"/[0-9a-f]{12,16}(?:\.limit=[0-9]+)?\Z")
+
 
 @dataclass(frozen=True)
 class Input(Keys):
@@ -38,6 +43,7 @@ class Input(Keys):
     revision: int
     prefixes: Mapping[bytes, Mapping[bytes, bytes]]
     is_past: bool = field(default=False, compare=False)  # whether it was read from the history
+    lock_keys: frozenset[bytes] = frozenset()  # those that expire, and have the name of one
 
     @cached_property
     def digests(self) -> dict[str, str]:
@@ -46,6 +52,25 @@ class Input(Keys):
             os.fsdecode(prefix): digest_of(keys.stored if isinstance(keys, Listing) else keys)
             for prefix, keys in self.prefixes.items()
         }
+
+    @cached_property
+    def settings(self) -> Input:
+        """The keys that may become variables: all except locks and the records of jobs.
+
+        Files in other formats get everything, because services that register through etcd's API
+        have keys like those of locks. ``digests`` cover everything too, as on the nodes.
+        """
+
+        def is_setting(key: bytes, value: bytes) -> bool:
+            return key not in self.lock_keys and not parse_job(key, value, revision=0, now_ms=0)
+
+        prefixes = {
+            prefix: {
+                name: value for name, value in keys.items() if is_setting(prefix + name, value)
+            }
+            for prefix, keys in self.prefixes.items()
+        }
+        return replace(self, prefixes=prefixes)
 
     @cached_property
     def encrypted_names(self) -> list[bytes]:
@@ -123,6 +148,7 @@ def read_input(
 ) -> Input:
     """Read the prefixes at a revision, or else at the current one. Raises ClientError."""
     found: dict[bytes, Mapping[bytes, bytes]] = {}
+    lock_keys: set[bytes] = set()
     is_past = revision is not None
     for prefix in prefixes:
         found.pop(prefix, None)  # The last mention of a prefix counts.
@@ -134,8 +160,12 @@ def read_input(
             found[prefix], revision = listing, listing.revision
         else:
             entries, revision = read_entries(client, prefix, revision)
-            found[prefix] = {entry.key[len(prefix) :]: entry.value for entry in entries}
-    return Input(revision or 0, found, is_past)
+            found[prefix] = values = {}
+            for entry in entries:
+                values[entry.key[len(prefix) :]] = entry.value
+                if entry.expires and _LOCK_KEY.search(entry.key):
+                    lock_keys.add(entry.key)
+    return Input(revision or 0, found, is_past, frozenset(lock_keys))
 
 
 class Source:
@@ -171,9 +201,11 @@ class Source:
             return self._read_with_floor()
         snapshots = [mirror.snapshot() for mirror in self._mirrors]
         mirrored = dict(zip(self.prefixes, snapshots, strict=True))
-        if len(snapshots) == 1:
+        may_have_lock = any(_LOCK_KEY.search(self.prefixes[0] + name) for name in snapshots[0])
+        if len(snapshots) == 1 and not may_have_lock:
             return Input(snapshots[0].revision, mirrored)
-        # Each mirror is at a revision of its own, so they only tell whether anything has changed.
+        # Each mirror is at a revision of its own, and none knows which keys expire. So they only
+        # tell whether anything has changed.
         if self._last is None or self._last.prefixes != mirrored:
             self._last = read_input(self._client, self.prefixes)
         return self._last

@@ -143,8 +143,9 @@ class Score:
 class Fleet(Story):
     """The hosts of a rollout, whose servers exit as the plot says."""
 
-    def __init__(self, plot):
+    def __init__(self, plot, has_job):
         self.plot, self.score, self.exits = plot, Score(plot, hosts=4), {}
+        self.has_job = has_job
         super().__init__()
 
     def add(self, **traits):
@@ -162,6 +163,8 @@ class Fleet(Story):
         Machine._load(host, keys)
 
     def _advance(self, host):
+        if self.has_job and host is self.first and self.now % MINUTE == MINUTE / 2:
+            self.put(str(self.now), key="job.ticks")
         keys = self._served_by(host)
         if keys != "-" and self.now >= self.exits[host][0]:
             self.score.has_change_crashed |= keys == "two" and self.plot.is_bad
@@ -170,8 +173,8 @@ class Fleet(Story):
         self.score.record_run(self._served_by(host), self.now, self.now + TICK_SECONDS)
 
 
-def _play_rollout(plot):
-    with contextlib.closing(Fleet(plot)) as fleet:
+def _play_rollout(plot, has_job):
+    with contextlib.closing(Fleet(plot, has_job)) as fleet:
         for at, keys in plot.puts:
             fleet.wait(at - fleet.now)
             fleet.put(keys)
@@ -239,10 +242,13 @@ class CachingHost:
         self.running = None
 
 
-def broken_promise(plot):
-    """Play a plot, and describe the first promise that it breaks, or return None."""
+def broken_promise(plot, *, has_job=False):
+    """Play a plot, and describe the first promise that it breaks, or return None.
+
+    A job's record is below the prefix, and changes each minute. A cache never sees it.
+    """
     if plot.mode == "rollout":
-        return _play_rollout(plot)
+        return _play_rollout(plot, has_job)
     host = CachingHost(plot)
     fakes = {"CacheFile": lambda *_: host, "time": host, "random": random.Random(1)}
     with mock.patch.multiple(fallback, **fakes):

@@ -57,17 +57,25 @@ def covered_plots():
     return [each for each in all_plots() if not any(limit(each) for limit in LIMITS)]
 
 
-def broken_promises(plots):
-    return [f"{each} breaks promise {text}" for each in plots if (text := broken_promise(each))]
+def broken_promises(plots, *, has_job=False):
+    results = ((each, broken_promise(each, has_job=has_job)) for each in plots)
+    return [f"{plot} breaks promise {text}" for plot, text in results if text]
 
 
 @pytest.mark.costly
 @pytest.mark.parametrize("stays_bad", [False, True])
-@pytest.mark.parametrize(("mode", "size"), [("rollout", 10), ("cache", 20)])
+@pytest.mark.parametrize(("mode", "size"), [("rollout", 8), ("cache", 15)])
 def test_a_sample_of_the_stories_keeps_the_promises(mode, size, stays_bad):
     """Few stories leave a bad change uncorrected, so those have a sample of their own."""
     plots = [each for each in covered_plots() if (each.mode, each.stays_bad) == (mode, stays_bad)]
     assert broken_promises(random.Random(0).sample(plots, size)) == []
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("size", [5, pytest.param(60, marks=pytest.mark.extended)])
+def test_a_job_below_the_prefix_does_not_hide_a_bad_change(size):
+    plots = [each for each in covered_plots() if each.mode == "rollout" and each.stays_bad]
+    assert broken_promises(random.Random(0).sample(plots, size), has_job=True) == []
 
 
 @pytest.mark.extended

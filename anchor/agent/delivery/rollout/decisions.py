@@ -236,7 +236,8 @@ class Situation:
     def _is_overcome(self, failure: Attempt) -> bool:
         host = self.host
         is_same_change = failure.has_input(host.newest.prefixes)
-        if not host.is_current or (failure.until and is_same_change):  # It crashes after a trial.
+        may_crash = failure.until and (is_same_change or failure.content == host.newest.content)
+        if not host.is_current or may_crash:  # A crash comes after the trial.
             return False
         if failure.host == host.name:
             return True

@@ -82,7 +82,7 @@ class HealthMonitor:
         fleet, now, process = self._fleet, self._now(), self._fleet.presence.process
         if running.prefixes != self._taken.prefixes:
             state, _, _ = fleet.read_probation()
-            if state and state.new == running.prefixes and is_open(state, now):
+            if state and state.is_about(running.prefixes, running.content) and is_open(state, now):
                 self._monitored_until = now + PROBATION_SECONDS
             self._taken = running
         if any(each.has_input(running.prefixes) for each in attempts):

@@ -154,6 +154,7 @@ def _variables(
     plan: RunSubcommand, keys: Input, known: PlainTexts | None = None
 ) -> dict[str, bytes]:
     """Return the variables, if the command can start with them. Raises DeliveryError."""
+    keys = keys.settings
     if TYPED_SWITCH.flag in plan.switches:
         keys = replace(keys, prefixes=as_text(keys).prefixes)
     return _text_variables(plan, keys, known)

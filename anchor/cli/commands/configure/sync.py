@@ -43,7 +43,7 @@ from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, write
 from anchor.conventions.floor import parse_share
 from anchor.conventions.text import printable
 from anchor.formats.syntax.checker import syntax_of
-from anchor.formats.writers import FORMATS, format_of, typed_hint
+from anchor.formats.writers import FORMATS, VARIABLE_FORMATS, format_of, typed_hint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -175,6 +175,12 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
 
     def render_format(keys: Input) -> Content:
         nonlocal may_hint
+        if kind in VARIABLE_FORMATS and keys.keys:
+            keys = keys.settings
+            if not (keys.keys or _renders_without_keys(plan)):
+                raise NoKeysError(
+                    "there are only locks and jobs; --allow-empty writes no variables"
+                )
         if may_hint and (hint := typed_hint(kind, keys)):
             may_hint = False
             reporter.warning(hint)
