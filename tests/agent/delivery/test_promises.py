@@ -35,7 +35,6 @@ def other_fault_hides_a_workers_bad_change(plot):
 
 
 def workers_exit_code_depends_on_the_keys(plot):
-    """An outage makes the bad keys look no worse, so they become the previous keys of the next."""
     is_replaced = plot.is_bad and plot.follow_up and _is_outage_in_probation(plot)
     return _is_worker(plot) and plot.changed_exit_code != 1 and is_replaced
 
