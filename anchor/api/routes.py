@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.admin.backup import confirm_location, download_backup
 from anchor.api.admin.bench import BenchHandler
-from anchor.api.admin.diagnosis import get_cluster, get_findings
+from anchor.api.admin.diagnosis import get_applications, get_cluster, get_findings
 from anchor.api.admin.du import get_usage
 from anchor.api.admin.events import get_events
 from anchor.api.admin.health import (
@@ -174,6 +174,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("GET", "/metrics", _STATE, metrics.scrape, is_probe=True),
         # Diagnostics
         Route("GET", "/cluster", _STATE, partial(get_cluster, store), is_probe=True),
+        Route("GET", "/applications", _STATE, partial(get_applications, store, searches)),
         Route("GET", "/doctor", _STATE, partial(get_findings, store, searches), is_probe=True),
         Route("GET", "/slow", _STATE, partial(list_slow_requests, store)),
         Route("GET", "/top", _USER, partial(get_top, store), is_probe=True),

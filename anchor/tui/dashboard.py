@@ -69,12 +69,13 @@ class Dashboard(ViewContext):
         self.hosted_node_id = ""
         """The id of the node that runs in this process and stops with the dashboard, or ""."""
         self._poll_now = poll_now
+        self._cluster_view = ClusterView(self)
         self._keys_view = KeysView(self)
         self._locks_view = LocksView(self, self._open_key)
         self._diagnostics_view = DiagnosticsView(self, self._open_key)
         self._services_view = ServicesView(self)
         self._views: dict[str, View] = {
-            "cluster": ClusterView(self),
+            "cluster": self._cluster_view,
             "node": NodeView(self),
             "events": EventsView(self),
             "keys": self._keys_view,
@@ -202,6 +203,7 @@ class Dashboard(ViewContext):
 
     def _refresh(self) -> None:
         self._poll_now()
+        self._cluster_view.applications.refresh()
         self._keys_view.refresh()
         self._locks_view.refresh()
         self._services_view.refresh()

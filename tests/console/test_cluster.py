@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 
 from tests.cluster.harness.secure import new_token, request_as
 from tests.cluster.processes import running_cluster
-from tests.console.tabs import MARKUP, origin
+from tests.console.tabs import MARKUP, assert_fits, origin
 from tests.diagnostics.doctor.reports import witness_field
 from tests.support.waiting import eventually
 
@@ -102,6 +102,19 @@ def test_it_shows_the_witness_and_the_member_that_is_awaited(tabs, cluster):
     expect(health(page)).to_contain_text("Waiting for node2")
 
 
+def test_one_line_leads_to_the_problems_of_applications(tabs, cluster):
+    page = tabs.open(cluster.nodes[0], "cluster", phone=True)
+    line = region(page, "Applications")
+    expect(line.get_by_role("link")).to_have_count(3)
+    topic = {"topic": "rollouts", "result": "fail", "summary": "1 rollout failed", "detail": MARKUP}
+    page.route("**/applications", lambda route: route.fulfill(json={"topics": [topic]}))
+    page.reload()
+    expect(line).to_contain_text(f"1 rollout failed ({MARKUP})")
+    assert_fits(page)
+    line.get_by_role("link", name="1 rollout failed").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Rollouts")
+
+
 def test_the_page_outlives_the_node_that_serves_it(tabs, secure_cluster):
     node = secure_cluster.leader()
     other = next(each for each in secure_cluster.nodes if each is not node)
@@ -126,6 +139,7 @@ def test_a_node_that_hangs_is_reported_too(tabs, cluster):
     try:
         expect(page.get_by_role("alert")).to_contain_text(f"{node.node_id} is not responding")
         assert "Unknown" in health(page).inner_text()  # no later than the banner
+        expect(region(page, "Applications")).to_contain_text("not checked")
     finally:
         node.resume()
         cluster.wait_until_healthy()

@@ -46,6 +46,11 @@ class FakeClient:
         self.routes: dict[str, Any] = dict(DOCUMENTS)  # a document or an exception for each
         self.requests: list[tuple[str, Any]] = []
         self.overview = Overview()
+        self.topics = [
+            {"topic": topic, "result": "pass", "summary": f"{topic} ok", "detail": ""}
+            for topic in ("rollouts", "jobs", "services")
+        ]
+        self.summary_count = 0
         self.search_keys = 1000  # how many keys one page of a search examines
         self.read_count = 0
         self.membership_calls: list[str] = []
@@ -86,6 +91,12 @@ class FakeClient:
         if current != original:
             raise EditConflictError("conflict", current)
         return self.put(key, edited).revision
+
+    def applications(self) -> list[dict[str, str]]:
+        self.summary_count += 1
+        if self.error is not None:
+            raise self.error
+        return self.topics
 
     def services_and_rollouts(self) -> Overview:
         if self.error is not None:

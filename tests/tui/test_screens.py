@@ -20,7 +20,13 @@ from anchor.tui.views.health_banner import banner_lines
 from tests.tui import clusters
 from tests.tui.fake_client import FakeClient
 from tests.tui.fake_dashboard import HEALTHY, FakeDashboard
-from tests.tui.views.support import NIGHTLY, lock_entry, locks_screen, services_screen
+from tests.tui.views.support import (
+    NIGHTLY,
+    incident_screen,
+    lock_entry,
+    locks_screen,
+    services_screen,
+)
 
 SCREENS = Path(__file__).parent / "screens"
 SIZES = [(100, 30), (80, 24), (40, 12)]
@@ -72,6 +78,7 @@ def unreachable() -> FakeDashboard:
 
 SCENES: dict[str, Callable[[], FakeDashboard]] = {
     "cluster": FakeDashboard,
+    "incident": incident_screen,
     "cluster_of_five_with_failures": lambda: FakeDashboard(
         clusters.view_model("node2", FIVE, down={"node1": 27.0, "node5": 400.0})
     ),

@@ -1,4 +1,4 @@
-"""``GET /cluster`` and ``GET /doctor``, which collect reports from all members.
+"""``GET /cluster``, ``GET /applications`` and ``GET /doctor``.
 
 Their status is 200 whatever the health of the cluster.
 """
@@ -14,6 +14,7 @@ from anchor.api.http.responses import (
 )
 from anchor.api.http.target import parse_query
 from anchor.api.store import caller_permissions
+from anchor.diagnostics.applications import summarize
 from anchor.diagnostics.cluster import describe_cluster
 from anchor.event_loop.yielding import import_in_thread
 from anchor.security.permissions import single_key_range
@@ -34,6 +35,14 @@ def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> No
     timeout_seconds = max(_MIN_TIMEOUT_SECONDS, store.state.election_timeout_seconds)
     reports = store.admin.inspection.collect("status", timeout_seconds=timeout_seconds)
     send(json_response(describe_cluster(store.admin.membership.members(), reports)), resp)
+
+
+def get_applications(
+    store: Store, searches: KeySearches, _req: falcon.Request, resp: falcon.Response
+) -> None:
+    """Summarize the cached searches. This contacts no other member, so it is cheap to poll."""
+    topics = summarize(searches.results(), has_leader=bool(store.state.leader_id))
+    send(json_response({"topics": topics}), resp)
 
 
 def get_findings(

@@ -65,9 +65,10 @@ def _count(reader: StateReader) -> Counts:
         counts[name] += change
         others += change
 
-    def rank(service: str) -> tuple[bool, str]:
+    def rank(service: str) -> tuple[bool, bool, str]:
         reader.context.yielder.maybe_yield()
-        return counts[service].keys().isdisjoint((FAILING, LOST)), service
+        states = counts[service]
+        return states.keys().isdisjoint((FAILING, LOST)), HEALTHY in states, service
 
     named = {name: counts[name] for name in heapq.nsmallest(MAX_SERVICES, counts, key=rank)}
     for states in named.values():

@@ -1,4 +1,4 @@
-"""Describes ``/du``, ``/top``, ``/slow`` and ``/doctor``."""
+"""Describes ``/du``, ``/top``, ``/slow``, ``/applications`` and ``/doctor``."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from anchor.api.openapi.common import (
     text,
     timestamp,
 )
+from anchor.diagnostics import applications
 from anchor.node.recorders.load_window import SLOT_SECONDS, WINDOW_SECONDS
 
 
@@ -75,6 +76,14 @@ PATHS = {
             "List the recent requests of all members that took longer than `--slow-threshold`.",
             {200: response("The requests, newest first.", content(ref("SlowRequests")))},
             (_limit("The most requests.", 100, 1000),),
+        )
+    },
+    "/applications": {
+        "get": operation(
+            "summarizeApplications",
+            "Summarize the rollouts, jobs and services that the caller may read. It uses this "
+            "node's copy of the keys.",
+            {200: response("The topics, the worst first.", content(ref("Applications")))},
         )
     },
     "/doctor": {
@@ -187,6 +196,16 @@ _EXAMINATION = {
     "reports?": {"type": "object", "description": "For people. Its fields may change."},
 }
 
+_TOPIC = {
+    "topic": choice("", "rollouts", "jobs", "services"),
+    "result": choice(
+        "`unknown` and `denied` mean that an incomplete search has found no problem.",
+        *applications.RESULTS,
+    ),
+    "summary": text("A few words for people, such as `2 rollouts failed`."),
+    "detail": text("For people: some of the names, or why the search was incomplete."),
+}
+
 SCHEMAS = {
     "DiskUsage": record(_DISK_USAGE),
     "Load": record(_LOAD),
@@ -202,5 +221,6 @@ SCHEMAS = {
         }
     ),
     "Finding": record(_FINDING),
+    "Applications": record({"topics": array(record(_TOPIC))}),
     "Examination": record(_EXAMINATION),
 }

@@ -115,6 +115,10 @@ class DashboardClient(Client):
         response = internal.write(self, request)
         return None if response.headers.get("X-Deleted") == "0" else revision_of(response)
 
+    def applications(self) -> list[dict[str, str]]:
+        """Read the node's summary of rollouts, jobs and services."""
+        return list(self.administer("GET", "/applications")["topics"])
+
     def services_and_rollouts(self) -> Overview:
         """Read the states of all services and rollouts, even without a quorum."""
         return read_overview(self)

@@ -11,7 +11,10 @@ from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration, format_short_size
 from anchor.tui.canvas import Style
 from anchor.tui.text import UNKNOWN, clip, format_count, or_unknown, width_of
+from anchor.tui.views.applications import ApplicationsLine
+from anchor.tui.views.health_banner import NUMERAL_CELLS
 from anchor.tui.views.overview import (
+    APPLICATIONS_ROW,
     GLYPHS,
     draw_cluster,
     draw_rates,
@@ -42,10 +45,13 @@ class ClusterView:
     def __init__(self, context: ViewContext) -> None:
         self._context = context
         self._first_row = 0
+        self.applications = ApplicationsLine(context)
 
     def draw(self, canvas: Canvas) -> None:
         self._first_row = first_member_row(canvas.height)
         draw_cluster(canvas, self._context.model, self._context.selected)
+        if self._context.model.cluster.members:
+            self.applications.draw(canvas.part(NUMERAL_CELLS, APPLICATIONS_ROW, canvas.width, 1))
 
     def press(self, key: str) -> bool:
         """Select a member, or open it."""
@@ -60,8 +66,10 @@ class ClusterView:
         self._context.select(ids[max(0, min(len(ids) - 1, index))])
         return True
 
-    def click(self, _x: int, y: int) -> None:
-        """Select the clicked member, or open it if it is already selected."""
+    def click(self, x: int, y: int) -> None:
+        """Open the clicked problem or the selected member, or select another member."""
+        if y == APPLICATIONS_ROW:
+            self.applications.click(x - NUMERAL_CELLS)
         members = self._context.model.cluster.members
         index = y - self._first_row
         if 0 <= index < len(members):

@@ -37,6 +37,9 @@ if TYPE_CHECKING:
     from anchor.tui.model.view_model import ViewModel
     from anchor.tui.widgets import Text
 
+APPLICATIONS_ROW = ROWS
+"""The row below the banner, which ``applications.py`` draws."""
+
 SPACED_MIN_HEIGHT = 14
 """From this height on, sections are separated by blank rows."""
 
@@ -68,7 +71,7 @@ GLYPHS = {
 
 def first_member_row(height: int) -> int:
     """Return the row of the first member on a canvas of this height."""
-    return ROWS + 1 + int(height >= SPACED_MIN_HEIGHT)
+    return APPLICATIONS_ROW + 2 + int(height >= SPACED_MIN_HEIGHT)
 
 
 def draw_cluster(canvas: Canvas, model: ViewModel, selected: str) -> None:

@@ -143,6 +143,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/erase", '{"index":1}', {}, {*ADMINS}),
     ("GET", "/status", "", {}, {*STATE}),
     ("GET", "/cluster", "", {}, {*STATE}),
+    ("GET", "/applications", "", {}, {*STATE}),
     ("GET", "/doctor", "", {}, {*STATE}),
     ("GET", "/slow", "", {}, {*STATE}),
     ("POST", "/bench", '{"prefix":"app/","dry_run":true}', {}, {*SENDERS}),

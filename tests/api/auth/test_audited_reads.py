@@ -34,6 +34,7 @@ READING_ROUTES = {
     "/kv/{key}", "/kv", "/watch", "/history", "/diff", "/snapshot", "/services", "/jobs",
     "/rollouts",
     "/services/states", "/locks", "/locks/holders", "/locks/wait", "/doctor", "/metrics",
+    "/applications",
 }  # fmt: skip
 """The routes whose GET reads keys."""
 OTHER_ROUTES = {

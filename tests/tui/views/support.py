@@ -57,3 +57,17 @@ def services_screen() -> FakeDashboard:
     rows = (rollout_row("rollouts/shop", hosts, None), *service_rows(found))
     dashboard.store.overview = Overview(rows)
     return dashboard.type("", "f8")
+
+
+def incident_screen() -> FakeDashboard:
+    """Show a healthy cluster whose applications have problems."""
+    dashboard = FakeDashboard()
+    dashboard.store.topics = [
+        {"topic": topic, "result": "fail", "summary": summary, "detail": detail}
+        for topic, summary, detail in (
+            ("rollouts", "2 rollouts failed", "rollouts/api and rollouts/shop"),
+            ("jobs", "1 job overdue", "jobs/nightly"),
+            ("services", "1 service down", "web"),
+        )
+    ]
+    return dashboard

@@ -4,6 +4,7 @@ import { errorState, loadingState } from "../../components/states.js";
 import { getJson } from "../../lib/api.js";
 import { h, patch } from "../../lib/dom.js";
 import { poll } from "../../lib/schedule.js";
+import { applicationsLine } from "./applications.js";
 import { loadTest } from "./bench.js";
 import { createCharts } from "./charts.js";
 import { checksCard } from "./checks.js";
@@ -23,9 +24,10 @@ export function mount(root, context) {
   const [health, members] = [h("div", loadingState()), h("div")];
   const charts = createCharts(samples);
   const checks = checksCard(signal);
+  const applications = applicationsLine(signal);
   const details = h(".stack", { hidden: true }, members, charts.element,
     h(".columns", checks.element, eventsCard(context)));
-  root.append(health, loadTest(context), details);
+  root.append(health, applications.element, loadTest(context), details);
   let cluster = null;
 
   const draw = (failure) => {
@@ -36,6 +38,7 @@ export function mount(root, context) {
     patch(health, healthCard(cluster, samples.last, failure, checks.problems()));
     details.hidden = false;
     details.classList.toggle("stale", Boolean(failure));
+    if (failure) applications.onError(failure);
     patch(members, membersCard(cluster, samples.last));
     charts.draw();
   };
@@ -45,7 +48,10 @@ export function mount(root, context) {
     cluster = await getJson("/cluster", { signal: roundSignal, timeoutMs: TIMEOUT_MS })
       .finally(() => clearTimeout(late));
     samples.add(cluster, Date.now());
-    if (previous && previous.summary !== cluster.summary) checks.refresh();
+    if (previous && previous.summary !== cluster.summary) {
+      checks.refresh();
+      applications.refresh();
+    }
     draw(null);
   };
   poll(update, { intervalMs: INTERVAL_MS, signal, onError: draw });

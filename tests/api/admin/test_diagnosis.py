@@ -1,0 +1,56 @@
+"""``GET /applications``."""
+
+import pytest
+
+from anchor.api.admin import key_searches, service_counts
+from anchor.conventions.rollouts import Attempt, digest_of, encode
+from anchor.fsm import encode_put
+from anchor.security.access_policy import NO_CALLER, current_caller
+from anchor.security.permissions import Permissions, prefix_range
+from tests.api.auth.secured_app import SecuredApp
+from tests.api.kv.instance_keys import keys_of
+
+BAD = {"shop/": digest_of({b"v": b"bad"})}
+FAILURE = encode(Attempt("1", "web1", 2, BAD, ["shop/"], error="it exited"))
+
+
+@pytest.fixture
+def app(store, monkeypatch):
+    monkeypatch.setattr(key_searches, "WAIT_SECONDS", 30)
+    yield SecuredApp(store)
+    current_caller.set(NO_CALLER)
+
+
+def put(app, keys):
+    app.store.commit(*(encode_put(key.encode(), value.encode()) for key, value in keys.items()))
+
+
+def summaries(app, user="admin"):
+    topics = app.request(user, "GET", "/applications").json["topics"]
+    return [(each["result"], each["summary"]) for each in topics]
+
+
+def test_problems_appear_and_clear_with_their_keys(app):
+    healthy = [("pass", f"{topic} ok") for topic in ("rollouts", "jobs", "services")]
+    assert summaries(app) == healthy
+    put(app, {"shop/v": "bad", "rollouts/a/attempts/1": FAILURE} | keys_of("web", "a:1", "lost"))
+    assert summaries(app)[:2] == [("fail", "1 rollout failed"), ("fail", "1 service down")]
+    put(app, {"shop/v": "good"} | keys_of("web", "a:1", "healthy"))
+    assert summaries(app) == healthy
+
+
+def test_a_user_learns_nothing_about_unreadable_keys_and_causes_no_denial(app):
+    put(app, {"shop/v": "bad", "rollouts/a/attempts/1": FAILURE} | keys_of("web", "a:1", "lost"))
+    app.add_user("some", Permissions((prefix_range(b"rollouts/"),), sees_state=True))
+    assert summaries(app, "some") == [
+        ("fail", "1 rollout failed"),
+        ("denied", "jobs not checked"),
+        ("denied", "services not checked"),
+    ]
+    assert not app.authorizer.audit.denials
+
+
+def test_a_service_without_a_healthy_instance_is_found_among_too_many(app, monkeypatch):
+    monkeypatch.setattr(service_counts, "MAX_SERVICES", 1)
+    put(app, keys_of("a", "a:1", "healthy") | keys_of("b", "a:1", "maintenance"))
+    assert summaries(app)[0] == ("fail", "1 service down")
