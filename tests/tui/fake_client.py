@@ -20,6 +20,7 @@ from anchor.client.editing import EditConflictError
 from anchor.client.entries import LogIndex
 from anchor.tui.model.client import KeyState, KeyVersion, version_of
 from anchor.tui.model.expiry import KeyExpiry
+from anchor.tui.model.jobs import JobPage, JobRow
 from anchor.tui.model.locks import LockEntry, LockPage
 from anchor.tui.model.services import Overview
 from tests.tui.clusters import CLOCK
@@ -42,6 +43,7 @@ class FakeClient:
         self.stamps: dict[int, tuple[float, str, str]] = {}  # age in seconds, author and message
         self.has_log = True
         self.expiries: dict[bytes, KeyExpiry] = {}
+        self.job_rows: list[JobRow] = []
         self.lock_entries: list[LockEntry] = []
         self.routes: dict[str, Any] = dict(DOCUMENTS)  # a document or an exception for each
         self.requests: list[tuple[str, Any]] = []
@@ -133,6 +135,11 @@ class FakeClient:
     def read_key(self, key: bytes) -> KeyState:
         """Read a key and its expiry."""
         return KeyState(self.entry(key), self.expiries.get(key))
+
+    def jobs(self, prefix: bytes) -> JobPage:
+        if self.error is not None:
+            raise self.error
+        return JobPage(tuple(row for row in self.job_rows if row.name.startswith(prefix)))
 
     def locks(self, prefix: bytes) -> LockPage:
         """Return the first three lock entries."""

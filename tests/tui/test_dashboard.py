@@ -200,6 +200,7 @@ COMMAND_EXAMPLES = {
     "events": (":events", "EVENTS"),
     "keys": (":keys", "KEYS"),
     "locks": (":locks", "LOCKS"),
+    "jobs": (":jobs", "JOBS"),
     "diagnose": (":diagnose", "1 failure, 1 warning, 1 passed"),
     "services": (":services", "SERVICES AND ROLLOUTS"),
     "rollouts": (":rollouts", "SERVICES AND ROLLOUTS"),

@@ -23,6 +23,7 @@ from tests.tui.fake_dashboard import HEALTHY, FakeDashboard
 from tests.tui.views.support import (
     NIGHTLY,
     incident_screen,
+    jobs_screen,
     lock_entry,
     locks_screen,
     services_screen,
@@ -93,6 +94,7 @@ SCENES: dict[str, Callable[[], FakeDashboard]] = {
     "key_history": history,
     "expiring_keys": expiring_keys,
     "locks": locks,
+    "jobs": jobs_screen,
     "binary_value": lambda: FakeDashboard(store=FakeClient(blob=bytes(range(60, 160)))).type(
         "", "f4"
     ),

@@ -16,6 +16,7 @@ from anchor.client.http.responses import json_object, not_anchor, parsing, revis
 from anchor.client.partial_listing import page_request, readable_page
 from anchor.client.sync_io import run_sync
 from anchor.tui.model.expiry import KeyExpiry, parse_expiry
+from anchor.tui.model.jobs import JobPage, parse_jobs
 from anchor.tui.model.locks import LockPage, parse_locks
 from anchor.tui.model.services import Overview, read_overview
 
@@ -122,6 +123,15 @@ class DashboardClient(Client):
     def services_and_rollouts(self) -> Overview:
         """Read the states of all services and rollouts, even without a quorum."""
         return read_overview(self)
+
+    def jobs(self, prefix: bytes) -> JobPage:
+        """Read the first page of readable jobs. A missing permission causes no denial."""
+        request = page_request("/jobs", "stale", prefix=prefix, readable=b"true")
+        response = internal.call(self, request)
+        if response.status == 404:  # 0.11.0 lacks the route.
+            return JobPage()
+        with parsing(response):
+            return parse_jobs(json_object(response))
 
     def locks(self, prefix: bytes = b"") -> LockPage:
         """Read the first page of readable locks with a prefix."""

@@ -1,4 +1,4 @@
-"""The locks screen: each lock's holders, followed by its waiters in order."""
+"""The locks screen: the jobs, and each lock's holders, followed by its waiters in order."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from anchor.client import Refused
 from anchor.conventions.units import format_short_duration
 from anchor.tui.canvas import Style
 from anchor.tui.text import UNKNOWN, clip, format_count
+from anchor.tui.views.jobs import JobsTable
 from anchor.tui.widgets import Column, Cursor, FilterInput, draw_table
 
 if TYPE_CHECKING:
@@ -32,6 +33,9 @@ class LocksView:
     def __init__(self, context: ViewContext, show_key: Callable[[bytes], None]) -> None:
         self._context = context
         self._show_key = show_key
+        self._jobs = JobsTable(context, show_key)
+        self._prefers_jobs = True
+        self._first_row = HEADING_ROWS  # of the table of locks
         self._entries: Sequence[LockEntry] = ()
         self._has_more = False
         self._message = "reading…"
@@ -43,13 +47,15 @@ class LocksView:
 
     def refresh(self) -> None:
         """Reload before the next frame."""
+        self._jobs.refresh()
         self._next_poll_at = 0.0
 
     def _poll(self, now: float) -> None:
+        prefix = self._filter.text.encode(errors="surrogateescape")
+        self._jobs.poll(now, prefix)
         if self._is_reading or now < self._next_poll_at:
             return
         self._is_reading = True
-        prefix = self._filter.text.encode(errors="surrogateescape")
 
         def read(client: DashboardClient) -> tuple[LockPage, float]:
             started_at = monotonic()
@@ -87,9 +93,21 @@ class LocksView:
         index = self._cursor.row
         return self._entries[index] if 0 <= index < len(self._entries) else None
 
+    @property
+    def _has_both_tables(self) -> bool:
+        return bool(self._jobs.page.rows and self._entries)
+
+    @property
+    def _is_on_jobs(self) -> bool:
+        return self._prefers_jobs if self._has_both_tables else bool(self._jobs.page.rows)
+
     def press(self, key: str) -> bool:
         if self._filter.press(key):
             self.refresh()
+        elif key in {"tab", "backtab"} and self._has_both_tables:
+            self._prefers_jobs = not self._prefers_jobs
+        elif self._is_on_jobs:
+            return self._jobs.press(key)
         elif key in {"enter", "right", "l"}:
             self._open()
         else:
@@ -103,34 +121,42 @@ class LocksView:
 
     def click(self, _x: int, y: int) -> None:
         """Move the cursor to the clicked entry, or open it if the cursor is already there."""
-        index = self._cursor.top + y - HEADING_ROWS - 1
-        if y <= HEADING_ROWS or index >= len(self._entries):
+        was_on_jobs, self._prefers_jobs = self._is_on_jobs, y < self._first_row
+        self._jobs.click(y - HEADING_ROWS)
+        index = self._cursor.top + y - self._first_row - 1
+        if y <= self._first_row or index >= len(self._entries):
             return
-        if index == self._cursor.row:
+        if index == self._cursor.row and not was_on_jobs:
             self._open()
         self._cursor.row = index
 
     def hints(self) -> list[Hint]:
         if self._filter.is_typing:
             return [("↵", "keep"), ("Esc", "all locks")]
-        return [("↵", "its key"), ("/", "find"), ("j k", "move")]
+        switch = [("Tab", "other table")] if self._has_both_tables else []
+        return [("↵", "its key"), ("/", "find"), ("j k", "move"), *switch]
 
     def draw(self, canvas: Canvas) -> None:
-        """Draw one row for each holder and waiter."""
+        """Draw the jobs, and one row for each holder and waiter."""
         if not self._context.model.is_paused:
             self._poll(self._context.model.now)
-        x = canvas.put(0, 0, "LOCKS", Style.FAINT) + 2
+        x = canvas.put(0, 0, "JOBS AND LOCKS", Style.FAINT) + 2
         if self._filter.is_typing:
             self._filter.draw(canvas.part(x, 0, canvas.width - x, 1))
         else:
             canvas.put(x, 0, clip(self._filter.text, canvas.width - x), Style.STRONG)
-        rows = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
+        height = canvas.height - HEADING_ROWS
+        lock_rows = min(1 + len(self._entries) + self._has_more, height // 2)
+        jobs = canvas.part(0, HEADING_ROWS, canvas.width, height - lock_rows)
+        self._first_row = HEADING_ROWS + self._jobs.draw(jobs, has_cursor=self._is_on_jobs)
+        rows = canvas.part(0, self._first_row, canvas.width, canvas.height - self._first_row)
         if not self._entries:
             rows.put(0, 0, clip(self._message, rows.width), Style.FAINT)
             return
         visible = self._cursor.window(len(self._entries), rows.height - 1 - self._has_more)
         draw_table(rows, self._columns(self._entries[visible.start : visible.stop]))
-        rows.mark(0, 1 + self._cursor.row - visible.start, rows.width)
+        if not self._is_on_jobs:
+            rows.mark(0, 1 + self._cursor.row - visible.start, rows.width)
         if self._has_more:
             rows.put(0, rows.height - 1, "There are more: / finds them by name", Style.FAINT)
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 
 from anchor.conventions.instance_states import InstanceState
 from anchor.conventions.instances import Instance
 from anchor.conventions.rollouts import Status
+from anchor.tui.model.jobs import JobRow
 from anchor.tui.model.locks import LockEntry
 from anchor.tui.model.services import Overview, rollout_row, service_rows
 from tests.tui.clusters import CLOCK
@@ -43,6 +45,20 @@ def locks_screen(*entries: LockEntry) -> FakeDashboard:
     for each in entries:
         store.put(each.key, each.label or b"a long story")
     return FakeDashboard(store=store).type("", "f6")
+
+
+def jobs_screen() -> FakeDashboard:
+    """Open the locks screen with a failed job, a running one, an unknown one and a lock."""
+    start, end, later = (CLOCK + timedelta(minutes=each) for each in (-50, -47, 600))
+    problem = "the run on web1 exited with 3 at 2026-01-01 11:17:07 UTC"
+    dashboard = locks_screen(*NIGHTLY[:2])
+    dashboard.store.job_rows = [
+        JobRow(b"jobs/backup", "failed", "0 2 * * *", problem, later, "web1", start, end, 3),
+        JobRow(b"jobs/report", "running", "@every 12h", "", later, "web2", start),
+        JobRow(b"jobs/tidy", "unknown", "@every 60s"),
+        JobRow(b"other", "unknown", "@every 60s"),
+    ]
+    return dashboard.type("r")
 
 
 def services_screen() -> FakeDashboard:
