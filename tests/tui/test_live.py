@@ -14,6 +14,7 @@ from anchor.client import Client, PreconditionFailed
 from anchor.conventions import rollouts
 from anchor.conventions.instance_states import StateRecord, state_keys
 from anchor.conventions.instances import Instance
+from anchor.conventions.jobs import Outcome, Progress, Record
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
 from tests.cluster.processes import running_cluster
@@ -100,6 +101,24 @@ def test_edits_keep_the_expiry_and_services_are_shown_even_without_a_quorum(tmp_
             press("f8")
             screen = shows(live, "no leader", "healthy", "bad template", "down", "lost")
             assert screen.index("rollouts/shop") < screen.index("api")
+
+
+def test_the_first_screen_leads_to_a_failed_job_and_the_repair_of_a_rollout(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1) as cluster:
+        endpoint = f"127.0.0.1:{cluster.nodes[0].http_port}"
+        with LiveDashboard([endpoint], lambda *_: "") as live, Client(endpoint) as client:
+            good = client.put("api/v", "good").revision
+            bad = client.put("api/v", "bad", message="Try it").revision
+            digests = {"api/": rollouts.digest_of({b"v": b"bad"})}
+            attempt = rollouts.Attempt("1", "b", bad, digests, ["api/"], good=good, error="exited")
+            client.put("rollouts/a/attempts/1", rollouts.encode(attempt))
+            progress = Progress(Outcome("web1", 0, 0, 3, "exited with 3"))
+            client.put("jobs/tidy.ticks", Record(0, "", "", ((0, 0),), progress).encode())
+            shows(live, "1 rollout failed", "1 job failed", "services ok")
+            live.dashboard.press("f6")
+            shows(live, "jobs/tidy  failed", "web1 exited with 3")
+            live.dashboard.press("f8")
+            shows(live, ": Try it", f"anchor revert --endpoints={endpoint} api/ --to {good}\n")
 
 
 def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:

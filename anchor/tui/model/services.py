@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import os
+import shlex
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from anchor.agent.delivery.rollout.survey import Cause
     from anchor.client import Client
     from anchor.conventions.instance_states import InstanceState
+    from anchor.conventions.rollout_causes import Step
 
 CONSISTENCY = "stale"
 """Such reads need no quorum. They go to the leader if there is one."""
@@ -44,6 +46,7 @@ class Row(NamedTuple):
     detail: str = ""
     since: datetime | None = None
     members: tuple[Row, ...] = ()
+    advice: tuple[str, ...] = ()  # for a failed rollout: the change, and the next steps
 
 
 class Overview(NamedTuple):
@@ -115,9 +118,26 @@ def _read_rollout(client: Client, name: str) -> Row:
     with if_available():
         survey = Survey(internal.with_consistency(client, CONSISTENCY), root)
         hosts = survey.read()
-        obstacle = next((each for each in hosts if each.is_obstacle), None)
-        row = rollout_row(name, hosts, survey.cause_of(obstacle) if obstacle else None)
+        obstacle = survey.snapshot.obstacle
+        cause = survey.cause_of(obstacle) if obstacle else None
+        steps = survey.snapshot.steps(name, obstacle, cause) if obstacle else ()
+        advice = tuple(_advice(cause, steps, client.endpoints[0]))
+        row = rollout_row(name, hosts, cause)._replace(advice=advice)
     return row  # noqa: RET504 - the block may be left early
+
+
+def _advice(cause: Cause | None, steps: Iterable[Step], endpoint: str) -> Iterator[str]:
+    """Yield the lines. A command names the endpoint, so that it cannot change another cluster."""
+    write = cause and (cause.first or cause.last)
+    if write and (write.author or write.message):
+        author = f", by {write.author}" if write.author else ""
+        yield f"Revision {write.revision}{author}: {write.message or 'no message'}"
+    for text, command in steps:
+        yield text
+        if command:
+            subcommand, *arguments = command.words
+            words = "anchor", subcommand, f"--endpoints={endpoint}", *arguments
+            yield f"  {shlex.join(words)} {command.redirection}".rstrip()
 
 
 def rollout_row(name: str, hosts: Sequence[rollouts.Status], cause: Cause | None) -> Row:

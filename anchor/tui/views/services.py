@@ -7,11 +7,10 @@ import textwrap
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from anchor.conventions.rollouts import FAILED
 from anchor.conventions.units import format_short_duration
 from anchor.tui.canvas import Style
 from anchor.tui.model.services import Severity
-from anchor.tui.text import clip, format_count
+from anchor.tui.text import clip, escape, format_count
 from anchor.tui.widgets import Column, Cursor, FilterInput, draw_table
 
 if TYPE_CHECKING:
@@ -29,7 +28,7 @@ REREAD_SHARE = 1 / 10
 OLD_SECONDS = 5.0
 """From this age on, the age of the rows is shown."""
 
-HEADING_ROWS, DETAIL_ROWS = 2, 4
+HEADING_ROWS, DETAIL_ROWS, MIN_TABLE_ROWS = 2, 4, 5
 _STYLES = {Severity.FAILURE: Style.BAD, Severity.WARNING: Style.WARN, Severity.NONE: Style.GOOD}
 
 
@@ -129,15 +128,15 @@ class ServicesView:
         self._draw_heading(canvas)
         canvas.put(0, 1, clip(self._warning(), canvas.width), Style.WARN)
         body = canvas.part(0, HEADING_ROWS, canvas.width, canvas.height - HEADING_ROWS)
-        detail_rows = min(DETAIL_ROWS, body.height // 4)
-        self._visible = self._cursor.window(len(self._rows), body.height - detail_rows - 2)
+        details = self._details(body.width, body.height)
+        self._visible = self._cursor.window(len(self._rows), body.height - len(details) - 2)
         if self._current is None:
             body.put(0, 0, clip(self._placeholder(), body.width), Style.FAINT)
             return
         self._draw_rows(body, self._rows[self._visible.start : self._visible.stop])
         body.mark(0, 1 + self._cursor.row - self._visible.start, body.width)
-        details = body.part(0, body.height - detail_rows, body.width, detail_rows)
-        self._draw_details(details, self._current)
+        for y, line in enumerate(details, body.height - len(details)):
+            body.put(0, y, line)
 
     def _draw_heading(self, canvas: Canvas) -> None:
         opened, age = self._opened, self._context.model.now - self._read_at
@@ -194,16 +193,22 @@ class ServicesView:
         clock = self._context.model.clock
         return format_short_duration(clock.timestamp() - row.since.timestamp()) if row.since else ""
 
-    def _draw_details(self, canvas: Canvas, row: Row) -> None:
-        group, height = self._opened or row, canvas.height
-        if group.state == FAILED:
-            height -= 1
-            advice = f"For the next steps, run: anchor rollout {shlex.quote(group.name)}"
-            canvas.put(0, height, clip(advice, canvas.width), Style.FAINT)
+    def _details(self, width: int, height: int) -> list[str]:
+        """Return the lines on the selected row. Advice is left out unless all of it fits."""
+        if (row := self._current) is None:
+            return []
+        group, rows = self._opened or row, min(DETAIL_ROWS, height // 4)
         text = f"{row.name}: {row.detail or row.state}"
-        lines = textwrap.wrap(text, canvas.width, max_lines=height, placeholder="…")
-        for y, line in enumerate(lines):
-            canvas.put(0, y, line)
+        reason = textwrap.wrap(text, width, max_lines=rows, placeholder="…")
+        advice = [
+            line
+            for each in group.advice
+            for line in textwrap.wrap(escape(each), width, break_on_hyphens=False)
+        ]
+        if len(reason) + len(advice) > height - MIN_TABLE_ROWS:
+            advice = [clip(f"Next steps: anchor rollout {shlex.quote(group.name)}", width)]
+        lines = reason + advice
+        return lines + [""] * (rows - len(lines))
 
 
 def _ready(row: Row) -> str:

@@ -70,7 +70,9 @@ def services_screen() -> FakeDashboard:
     ]
     hosts = [Status("a", "held"), Status("b", "failed", error="the command exited with 1")]
     dashboard = FakeDashboard()
-    rows = (rollout_row("rollouts/shop", hosts, None), *service_rows(found))
+    advice = "To take it back:", "  anchor revert --endpoints=10.0.0.1:8001 shop/ --to 41"
+    rollout = rollout_row("rollouts/shop", hosts, None)._replace(advice=advice)
+    rows = (rollout, *service_rows(found))
     dashboard.store.overview = Overview(rows)
     return dashboard.type("", "f8")
 

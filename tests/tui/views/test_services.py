@@ -27,3 +27,11 @@ def test_the_last_rows_remain_with_a_warning_until_the_cluster_responds_again() 
     text = dashboard.keys_changed(seconds=30).text()
     assert "Not updated" not in text
     assert "There is no service" in text
+
+
+def test_a_failed_rollout_shows_its_next_steps_or_where_to_find_them() -> None:
+    dashboard = services_screen()
+    for screen in dashboard.text(80, 24), dashboard.type("", "enter").text(80, 24):
+        assert "\n   anchor revert --endpoints=10.0.0.1:8001 shop/ --to 41\n" in screen
+    assert "revert" not in dashboard.text(40, 12)
+    assert "Next steps: anchor rollout rollouts/shop" in dashboard.text(40, 12)
