@@ -40,6 +40,8 @@ def summarize(searches: Mapping[str, _Search], *, has_leader: bool) -> list[dict
         elif gap := _gap_of(search, has_leader=has_leader):
             result, detail = gap
             summary = f"{topic} not checked"
+        elif count := search.get("without_outcome"):  # They are new, or do not report one.
+            result, summary, detail = PASS, f"no {noun} failure", f"{count} without an outcome"
         else:
             result, summary, detail = PASS, f"{topic} ok", ""
         topics.append({"topic": topic, "result": result, "summary": summary, "detail": detail})

@@ -67,6 +67,10 @@ def test_an_incomplete_search_does_not_pass(topic, search, result, detail):
     assert topics(**{topic: search})[0] == (result, f"{topic} not checked", detail)
 
 
+def test_a_job_without_an_outcome_is_no_problem_but_is_not_called_ok():
+    assert ("pass", "no job failure", "2 without an outcome") in topics(jobs={"without_outcome": 2})
+
+
 def test_a_node_without_a_leader_passes_nothing_but_still_reports_what_it_has_found():
     found = topics(has_leader=False, **jobs("failed"))
     assert [result for result, _, _ in found] == ["fail", "unknown", "unknown"]

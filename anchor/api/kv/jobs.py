@@ -13,7 +13,7 @@ from anchor.api.http.target import parse_choice, parse_query
 from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.listing import MAX_PAGE_SIZE, page_response, parse_limit
-from anchor.conventions.jobs import KEY_SUFFIX, USUAL_PREFIX, Job, parse_job
+from anchor.conventions.jobs import KEY_SUFFIX, UNKNOWN, USUAL_PREFIX, Job, parse_job
 from anchor.conventions.json_fields import bytes_to_text
 from anchor.event_loop.yielding import Yielder
 from anchor.fsm import ListedKey, ListQuery
@@ -73,6 +73,7 @@ def search_jobs(
     result: dict[str, object] = {
         "problems": problems[:_MAX_PROBLEMS],
         "denied": [] if everything in within else [USUAL_PREFIX.decode()],
+        "without_outcome": sum(job.state == UNKNOWN for job in jobs),
         "is_truncated": is_truncated,
         "expires": None if stable_ms == math.inf else stable_ms / 1000,
     }
