@@ -150,7 +150,8 @@ def states_of(
     ``keys`` has the full keys below a prefix and below its ``state_prefix``, with their values.
 
     No key tells when a session expired. A reader that knows it from a watch or from the history
-    passes ``left_at``, by the instance's key. Otherwise such an instance has no ``since``.
+    passes ``left_at``, the last removal of each instance's key and standby key. Otherwise such an
+    instance has no ``since``.
     """
     owners = {instance_key(key) or key for key in keys}
     found = (_state_of(key, keys, root, left_at or {}) for key in owners if key.startswith(root))
@@ -177,9 +178,14 @@ def _state_of(  # noqa: PLR0911 - one for each row of the table
         )
     if keys.get(names.maintenance) == ENDING:
         return InstanceState(key, record.instance, MAINTENANCE, None, "the maintenance is ending")
-    since = left_at.get(key) if record.state == HEALTHY else record.since
+    since: datetime | None
+    if record.state == LOST:  # The registration has reported a crash.
+        since, output = record.since, record.output
+    else:  # The record describes the state before the session expired.
+        removals = (left_at[each] for each in (key, names.standby) if each in left_at)
+        since, output = max(removals, default=None), ""
     return InstanceState(
-        key, record.instance, LOST, since, record.output, record.was_healthy, record.ttl_seconds
+        key, record.instance, LOST, since, output, record.was_healthy, record.ttl_seconds
     )
 
 

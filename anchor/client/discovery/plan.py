@@ -25,11 +25,13 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client.http.responses import bytes_of
 from anchor.client.transactions import Key
-from anchor.conventions.instance_states import FORGET_SECONDS, parse_record, state_keys
+from anchor.conventions import instances
+from anchor.conventions.instance_states import ENDING, FORGET_SECONDS, parse_record, state_keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping
@@ -71,6 +73,7 @@ class RegistrationState:
     mod_revision: int = 0  # of the held key, when it last had the wanted value
     error: ClientError | None = None
     maintenance: StateRecord | None = None
+    resumed_at: datetime | None = None  # when it noticed the end of the last maintenance
     states_refusal: Refused | None = None  # why only the instance's key is kept
     refresh_at: float = -math.inf  # when the record's TTL is renewed
     read_at: float = math.inf  # when the keys are read even if the held one is unchanged
@@ -128,7 +131,11 @@ class Plan:
         is_serving = desired.value is not None and self.maintenance is None
         if not self._may_write(own_numbers, is_serving=is_serving):
             return
-        wanted = {state.key: None, names.standby: None, names.record: self._encoded_record()}
+        if self._is_resuming():
+            state.resumed_at = datetime.now(UTC)
+        desired = _not_before(desired, state.resumed_at)
+        record = self._encoded_record(desired.record)
+        wanted = {state.key: None, names.standby: None, names.record: record}
         # Stale keys are put even if their value is right, to renew a TTL or to change the session.
         stale = {names.record} if desired.record and now >= state.refresh_at else set()
         if self.needs_session:
@@ -172,8 +179,16 @@ class Plan:
             return is_serving or standby.session_number in own_numbers
         return is_new or not desired.is_last  # After a close, the record may be a successor's.
 
-    def _encoded_record(self) -> bytes | None:
-        if (record := self.desired.record) is None:
+    def _is_resuming(self) -> bool:
+        """Return whether maintenance has just ended, which deletes the standby key."""
+        names = state_keys(self.state.key)
+        has_key = any(self._get(key).value is not None for key in (self.state.key, names.standby))
+        has_ended = self.state.maintenance is not None and self.maintenance is None
+        is_ending = self._get(names.maintenance).value == ENDING  # It may have missed the start.
+        return (has_ended or is_ending) and not has_key
+
+    def _encoded_record(self, record: StateRecord | None) -> bytes | None:
+        if record is None:
             return None
         key = self.state.key
         previous = parse_record(key, self._get(state_keys(key).record).value)
@@ -183,3 +198,11 @@ class Plan:
 
     def _get(self, key: bytes) -> StoredKey:
         return self.stored.get(key, StoredKey())
+
+
+def _not_before(desired: DesiredState, time: datetime | None) -> DesiredState:
+    """Return the state with a ``since`` that is no earlier than a time."""
+    if time is None or desired.record is None or desired.record.since >= time:
+        return desired
+    value = desired.value and instances.encode(desired.record.instance, time)
+    return replace(desired, value=value, record=replace(desired.record, since=time))

@@ -1,12 +1,17 @@
 """The states of registered instances, and the commands that show and change them."""
 
 import json
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 
-from anchor.client import ConfigTimeout
-from anchor.client.discovery import manager
-from anchor.conventions.instance_states import parse_record, state_keys
+from anchor.agent.discovery import maintenance
+from anchor.client import ConfigTimeout, internal
+from anchor.client.discovery import manager, plan
+from anchor.client.http.connections import Request
+from anchor.conventions.instance_states import StateRecord, parse_record, state_keys
+from anchor.conventions.instances import format_time, new_instance
 from tests.cli.in_process import anchor, app, client, endpoint
 from tests.cli.processes import run
 from tests.support.waiting import READY_SECONDS, eventually
@@ -22,15 +27,15 @@ class Web:
     """One address of a service, below a root of its own."""
 
     def __init__(self, anchor, client, root):
-        self._anchor, self._client, self._root = anchor, client, root
+        self._anchor, self._client, self.root = anchor, client, root
         self.key = f"{root}web/10-0-0-7-80".encode()
         self.record = state_keys(self.key).record
 
     def register(self, **options):
-        return self._client.register("web", ADDRESS, prefix=self._root, ttl=3600, **options)
+        return self._client.register("web", ADDRESS, prefix=self.root, ttl=3600, **options)
 
     def services(self, *words):
-        return self._anchor("services", "web", *words, f"--prefix={self._root}")
+        return self._anchor("services", "web", *words, f"--prefix={self.root}")
 
     def listed(self):
         return json.loads(self.services("--all", "--json").out)["instances"]
@@ -110,6 +115,40 @@ def test_the_history_tells_since_when_an_instance_is_lost(web, client):
     client.put(web.record, record)
     (lost,) = web.listed()
     assert (lost["state"], bool(lost["since"])) == ("lost", True)
+
+
+@pytest.mark.parametrize("healthy", [True, False])
+def test_the_state_after_a_maintenance_begins_at_its_end(web, client, monkeypatch, healthy):
+    monkeypatch.setattr(manager, "REFRESH_SECONDS", 0.01)
+    monkeypatch.setattr(maintenance, "ENDING_SECONDS", 3600)
+    state = ("healthy",) if healthy else ("failing", "not healthy yet")
+    with web.register(healthy=healthy):
+        web.wait_for(*state)
+        web.services(ADDRESS, "--maintenance=new disk")
+        ended_at = datetime.now(UTC).replace(microsecond=0) + timedelta(hours=1)
+        monkeypatch.setattr(plan, "datetime", SimpleNamespace(now=lambda _: ended_at))
+        web.services(ADDRESS, "--resume")
+        web.wait_for(*state)
+        assert datetime.fromisoformat(web.listed()[0]["since"]) == ended_at
+
+        monkeypatch.setattr(plan, "datetime", None)  # A refresh must not move the time.
+        version = client.entry(web.record).version
+        eventually("it is refreshed", lambda: client.entry(web.record).version > version + 1)
+        assert datetime.fromisoformat(web.listed()[0]["since"]) == ended_at
+
+
+def test_a_failing_instance_that_is_lost_shows_neither_the_old_time_nor_the_old_error(web, client):
+    instance, long_ago = new_instance("web", ADDRESS, {}), datetime(2020, 1, 1, tzinfo=UTC)
+    standby = state_keys(web.key).standby
+    client.put(web.record, StateRecord(instance, "failing", long_ago, "no disk").encode())
+    client.put(standby, "")
+    assert web.states() == [("failing", "no disk")]
+    client.delete(standby)
+    (lost,) = web.listed()
+    assert (lost["state"], lost["output"]) == ("lost", "")
+    assert lost["since"] == format_time([*client.log(key=standby)][-1].time)
+    request = Request("GET", f"/services/states?prefix={web.root}")
+    assert json.loads(internal.call(client, request).body) == [lost]
 
 
 def test_the_record_is_refreshed_without_the_instances_key(web, client, monkeypatch):

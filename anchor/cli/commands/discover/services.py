@@ -71,7 +71,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
         )
     elif has_all:
         if any(each.state == LOST and not each.since for each in found):
-            found = states_of(keys, raw_root, _removal_times(client, plan, raw_prefix))
+            left_at = _removal_times(client, plan, raw_prefix)
+            found = states_of(keys, raw_root, left_at | _removal_times(client, plan, states))
         _print_all(plan, found)
     else:
         _print_healthy(plan, found)
