@@ -11,7 +11,7 @@ from tests.console.tabs import assert_fits, origin
 HEADINGS = {
     "keys": "Keys",
     "history": "History",
-    "locks": "Locks and sessions",
+    "locks": "Locks and jobs",
     "services": "Services",
     "rollouts": "Rollouts",
     "usage": "Usage",

@@ -1,4 +1,4 @@
-"""The Locks and sessions view."""
+"""The locks and sessions of the Locks view."""
 
 import base64
 import re
@@ -111,12 +111,32 @@ def test_breaking_a_lock_asks_first_and_promotes_the_next_waiter(tabs, cluster, 
     expect(rows).to_have_text([re.compile("^Holdernext"), re.compile("^Waiting 1last")])
 
     page.get_by_role("button", name="Remove last").click()
+    expect(page.get_by_role("dialog")).to_contain_text("joins again at the back")
     last = f"/kv/{quote(name)}/{numbers[2]}"
     node.request("DELETE", last)
     node.request("PUT", last, b"created anew")
     page.get_by_role("button", name="Remove waiter").click()
     expect(page.get_by_role("alert")).to_contain_text("nothing was changed")
     assert node.request("GET", last)[2] == b"created anew"
+
+
+def test_a_lock_is_held_from_the_departure_that_freed_it(tabs, cluster, enqueue):
+    node = cluster.nodes[0]
+    first, _, last = (enqueue(node, "held/a") for _ in range(3))
+    page = tabs.open(node, "locks?prefix=held/")
+    since = page.locator(".locks-name time")
+    with Client(node.url, sessions=False) as client:
+        joined = next(client.log("held/a/")).time
+        client.put("held/a/permanent", "")
+        client.delete(f"held/a/{first}")
+        freed = next(client.log("held/a/", limit=1)).time
+        client.delete(f"held/a/{last}")
+        client.delete("held/a/permanent")
+    assert joined < freed
+    text = freed.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    expect(since).to_have_attribute("datetime", text)
+    page.reload()
+    expect(since).to_have_attribute("datetime", text)
 
 
 def test_many_locks_have_pages_and_long_queues_expand(tabs, cluster, enqueue):

@@ -154,7 +154,7 @@ def test_unsaved_edits_outlast_navigation(tabs, node):
     editor(page).fill("new")
     assert page.evaluate(would_ask)
     page.go_back()
-    expect(page).to_have_title("Locks and sessions · anchor")
+    expect(page).to_have_title("Locks and jobs · anchor")
     review_and_save(page)
     assert value_of(node, "unsaved/k") == b"new"
     expect(page.locator("dialog")).to_have_count(0)

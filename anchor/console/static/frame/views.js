@@ -6,7 +6,7 @@ export const VIEWS = [
   { name: "cluster", title: "Cluster", icon: "cluster", isAllowed: (user) => user.seesState },
   { name: "keys", title: "Keys", icon: "key", isAllowed: readsKeys },
   { name: "history", title: "History", icon: "history", isAllowed: readsKeys },
-  { name: "locks", title: "Locks", heading: "Locks and sessions", icon: "lock",
+  { name: "locks", title: "Locks", heading: "Locks and jobs", icon: "lock",
     isAllowed: () => true },
   { name: "services", title: "Services", icon: "service", isAllowed: readsKeys },
   { name: "rollouts", title: "Rollouts", icon: "rollout", isAllowed: readsKeys },

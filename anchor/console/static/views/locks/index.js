@@ -1,11 +1,13 @@
-// The Locks and sessions view: who holds and awaits each lock, and how long each session has left.
+// The Locks view: who holds and awaits each lock, how jobs are doing, and when sessions expire.
 
 import { segmented } from "../../components/controls.js";
 import { patch } from "../../lib/dom.js";
+import { showJobs } from "./jobs.js";
 import { showLocks } from "./locks.js";
 import { showSessions } from "./sessions.js";
 
-const TITLES = { locks: "Locks", sessions: "Sessions" };
+const TITLES = { locks: "Locks", jobs: "Jobs", sessions: "Sessions" };
+const SECTIONS = { locks: showLocks, jobs: showJobs, sessions: showSessions };
 
 /** Show the section that the URL names in `root`. */
 export function mount(root, context) {
@@ -15,7 +17,8 @@ export function mount(root, context) {
     show();
   };
   function show() {
-    const name = context.params.get("tab") === "sessions" ? "sessions" : "locks";
+    const tab = context.params.get("tab");
+    const name = Object.hasOwn(SECTIONS, tab) ? tab : "locks";
     patch(context.actions, segmented("Section", TITLES, name, select));
     if (shown?.name === name) {
       shown.update();
@@ -25,8 +28,7 @@ export function mount(root, context) {
     root.replaceChildren();
     const controller = new AbortController();
     const signal = AbortSignal.any([context.signal, controller.signal]);
-    const showSection = name === "sessions" ? showSessions : showLocks;
-    shown = { name, controller, update: showSection(root, context, signal) };
+    shown = { name, controller, update: SECTIONS[name](root, context, signal) };
   }
   context.onParams(show);
   show();

@@ -1,13 +1,14 @@
 // The Locks section: each lock, semaphore and election with its holders and its queue.
 
 import { button, searchInput } from "../../components/controls.js";
-import { badge, card, command } from "../../components/display.js";
+import { badge, card, command, timestamp } from "../../components/display.js";
 import { icon } from "../../components/icon.js";
 import { emptyState } from "../../components/states.js";
 import { h } from "../../lib/dom.js";
-import { formatCount, plural } from "../../lib/format.js";
+import { formatCount, formatDuration, plural } from "../../lib/format.js";
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
+import { findHoldTimes } from "./held.js";
 import { liveCountdown, pageLinks, timeLeft } from "./parts.js";
 import { askToRemove } from "./removal.js";
 import { describeSessions, loadLocks } from "./requests.js";
@@ -27,6 +28,7 @@ const COLUMNS = [
 export function showLocks(root, context, signal) {
   const parameter = (name) => context.params.get(name) ?? "";
   let sessions = new Map();
+  let holdTimes = new Map();
 
   async function load(roundSignal) {
     const [prefix, after] = [parameter("prefix"), parameter("after")];
@@ -34,6 +36,8 @@ export function showLocks(root, context, signal) {
     const page = await loadLocks({ ...query, signal: roundSignal });
     const entries = page.locks.flatMap((lock) => shownEntries(lock, MAX_ENTRIES));
     sessions = await describeSessions(entries.map((each) => each.session), sessions, roundSignal);
+    holdTimes = await findHoldTimes(page.locks, holdTimes, roundSignal);
+    for (const lock of page.locks) lock.heldSince = holdTimes.get(lock.holders[0].key)?.time;
     return { ...page, prefix, after };
   }
 
@@ -100,6 +104,7 @@ function lockRows(lock, state) {
   const summary = [
     h("a.mono", { href: href("keys", { prefix: `${name}/` }) }, name),
     lock.limit > 1 && badge(`${lock.holders.length} of ${plural(lock.limit, "slot")}`, "info"),
+    lock.heldSince && h("span.muted.small", "held for ", timestamp(lock.heldSince, ageOf)),
     lock.waiting.length > 0 && h("span.muted.small", `${formatCount(lock.waiting.length)} waiting`),
   ];
   const heading = h("th", { scope: "rowgroup", ...wide }, h(".row", summary));
@@ -116,6 +121,10 @@ function lockRows(lock, state) {
     entries.map((entry) => entryRow(lock, entry, state)),
     (hidden > 0 || isExpanded) && h("tr", { key: "rest" }, h("td", wide, h(".row", toggle, rest))),
   );
+}
+
+function ageOf(time) {
+  return formatDuration((Date.now() - Date.parse(time)) / 1000);
 }
 
 function entryRow(lock, entry, { user, sessions, remove }) {

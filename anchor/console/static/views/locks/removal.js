@@ -21,7 +21,9 @@ const REMOVE = {
   title: "Remove this waiter?",
   confirmLabel: "Remove waiter",
   verb: "waits for",
-  effect: "It loses its place in the queue, or the lock if it has just got it.",
+  effect:
+    "It loses its place in the queue, or the lock if it has just got it. If it is one of " +
+    "anchor's own clients, it joins again at the back at once, so stop its process to keep it out.",
   done: "Removed the waiter.",
 };
 

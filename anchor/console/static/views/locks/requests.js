@@ -1,4 +1,4 @@
-// Reads locks and sessions.
+// Reads locks, jobs and sessions.
 
 import { getJson } from "../../lib/api.js";
 import { bytesOf, fromJson } from "../../lib/keys.js";
@@ -6,6 +6,7 @@ import { deadlineAfter } from "./parts.js";
 
 const LOCKS_PER_PAGE = 50;
 const MAX_SESSIONS = 1000;
+const MAX_JOB_PAGES = 10;
 
 /**
  * Return a page of the locks that the user may see, and the name that the next page follows.
@@ -42,6 +43,19 @@ function toEntry({ key, key_encoding, value, encoding, token, ends }, position) 
     session: ends.session,
     deadline: deadlineAfter(ends.seconds_left),
   };
+}
+
+/** Return the `jobs` that the user may see, as in /jobs, and whether the search `isComplete`. */
+export async function loadJobs(prefix, signal) {
+  const query = { prefix: bytesOf(prefix), readable: "true" };
+  const jobs = [];
+  for (let count = 0; count < MAX_JOB_PAGES; count++) {
+    const page = await getJson("/jobs", { query, signal });
+    jobs.push(...page.jobs.map((job) => ({ ...job, name: fromJson(job.name, job.name_encoding) })));
+    if (page.next === null) return { jobs, isComplete: true };
+    query.after = bytesOf(fromJson(page.next, page.next_encoding));
+  }
+  return { jobs, isComplete: false };
 }
 
 /** Return a page of sessions as in the response of /sessions, each with its `deadline`. */

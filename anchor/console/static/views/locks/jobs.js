@@ -1,0 +1,108 @@
+// The Jobs section: each scheduled job with the state that the node has decided, problems first.
+
+import { searchInput } from "../../components/controls.js";
+import { badge, card, command, notice, timestamp } from "../../components/display.js";
+import { emptyState, live } from "../../components/states.js";
+import { table } from "../../components/table.js";
+import { printable } from "../../lib/bytes.js";
+import { h } from "../../lib/dom.js";
+import { formatDuration, sentence } from "../../lib/format.js";
+import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
+import { href } from "../../lib/links.js";
+import { loadJobs } from "./requests.js";
+
+const RELOAD_MS = 2000; // a job becomes overdue without a write, so a watch would not report it
+const SEARCH_REST = 20; // times the duration of a search, which bounds its load on a large store
+const MAX_REST_MS = 10_000;
+const MAX_JOBS = 200; // that are shown; the filter finds the others
+const USUAL_PREFIX = "jobs/";
+const TONES = { lost: "bad", overdue: "bad", failed: "bad", running: "info", ok: "good" };
+const COLUMNS = [
+  { label: "Job", cell: nameOf },
+  { label: "State", cell: ({ state }) => badge(state, TONES[state]) },
+  { label: "Runs", grow: true, cell: runsOf },
+  { label: "Next run", numeric: true, cell: ({ next }) => (next ? timestamp(next) : "–") },
+];
+
+/** Fill `root` until `signal` is aborted. Return a function to call when the URL has changed. */
+export function showJobs(root, context, signal) {
+  const parameter = () => context.params.get("prefix") ?? "";
+  let search = null;
+
+  async function load(roundSignal) {
+    const [prefix, start] = [parameter(), performance.now()];
+    if (search?.prefix !== prefix || start > search.restsUntil) {
+      const found = await loadJobs(parseSpelling(prefix), roundSignal);
+      const end = performance.now();
+      const restMs = Math.min(MAX_REST_MS, SEARCH_REST * (end - start));
+      search = { ...found, prefix, restsUntil: end + restMs };
+    }
+    return search;
+  }
+
+  function render({ jobs, isComplete, prefix }) {
+    const wanted = prefix || USUAL_PREFIX;
+    const isRestricted = !context.user.mayReadPrefix(bytesOf(parseSpelling(wanted)));
+    const notes = [
+      isRestricted && `You may not read all of “${wanted}”, so jobs may be missing.`,
+      (!isComplete || jobs.length > MAX_JOBS) &&
+        "There may be more jobs. Type the start of a name to find them.",
+    ].filter(Boolean);
+    const rows = jobs.toSorted((a, b) => !a.problem - !b.problem).slice(0, MAX_JOBS);
+    const empty = noJobs(prefix, isRestricted);
+    return [
+      notes.map((text) => h(".live-warning", { key: text }, notice("info", text))),
+      table({ label: "Jobs", columns: COLUMNS, rows, key: ({ name }) => name, empty }),
+    ];
+  }
+
+  function oninput() {
+    context.setParams({ prefix: filter.value }, { replace: true });
+    region.refresh();
+  }
+
+  const actions = searchInput("Filter by prefix", { value: parameter(), oninput });
+  const filter = actions.querySelector("input");
+  const body = h(".locks-jobs");
+  const heading = { title: "Jobs", subtitle: "Scheduled by cron or by a client" };
+  root.append(card({ ...heading, class: "locks-card", actions, flush: true }, body));
+  const region = live(body, { load, render, subject: parameter, intervalMs: RELOAD_MS, signal });
+  return () => {
+    filter.value = parameter();
+    region.refresh();
+  };
+}
+
+function nameOf({ name, schedule }) {
+  const link = h("a.mono", { href: href("keys", { key: spell(`${name}.ticks`) }) }, spell(name));
+  return [link, h(".muted.small", printable(schedule))];
+}
+
+function runsOf({ problem, running, last }) {
+  const current = running.map(({ host, start }) => {
+    return h("div", "Started at ", timestamp(start), ` on ${printable(host)}.`);
+  });
+  const unknown = !running.length && h(".muted", "No run has reported its outcome.");
+  return [
+    problem && h("div", h("strong", sentence(printable(problem)))),
+    current,
+    last ? lastRun(last) : unknown,
+  ];
+}
+
+function lastRun({ host, start, end, exit_code: code }) {
+  const duration = formatDuration((Date.parse(end) - Date.parse(start)) / 1000);
+  const outcome = ` on ${printable(host)}, for ${duration}, exit code ${code}`;
+  return h(".muted", "Last run: ", timestamp(start), outcome);
+}
+
+function noJobs(prefix, isRestricted) {
+  if (prefix) {
+    const text = `No job that you may see starts with “${prefix}”.`;
+    return emptyState({ icon: "search", title: "No matching jobs", text });
+  }
+  if (isRestricted) return emptyState({ icon: "lock", title: "No jobs that you may see" });
+  const text = "Scheduled jobs appear here with their last run. To try one, run:";
+  const example = command("anchor.pyz cron jobs/report '* * * * *' -- date");
+  return emptyState({ icon: "clock", title: "No jobs", text }, example);
+}

@@ -1,0 +1,42 @@
+"""The table of jobs in the Locks view."""
+
+import time
+
+from playwright.sync_api import expect
+
+from anchor.conventions.jobs import Outcome, Progress, Record, Run
+from tests.console.clusters import post
+from tests.console.tabs import MARKUP, assert_fits
+
+HOUR_MS = 3_600_000
+
+
+def put_job(node, name, **progress):
+    now_ms = 1000 * int(time.time())
+    record = Record(now_ms, "a process", "@daily", ((now_ms, now_ms),), Progress(**progress))
+    post(node, "/txn", {"then": [{"put": f"{name}.ticks", "value": record.encode()}]})
+
+
+def test_the_table_follows_the_readable_jobs_with_problems_first(tabs, secure_cluster):
+    node, now_ms = secure_cluster.nodes[0], 1000 * int(time.time())
+    token = post(node, "/users/timed/tokens", {"read": [{"prefix": "timed/"}]})["token"]
+    page = tabs.open(node, "locks?tab=jobs", token=token, phone=True)
+    expect(page.get_by_text("You may not read all of “jobs/”")).to_be_visible()
+
+    success = Outcome("web1", now_ms - 90_000, now_ms, 0)
+    failure = Outcome(MARKUP, now_ms, now_ms, 3, "exited with 3")
+    put_job(node, "timed/a", last=success, next_ms=now_ms + 48 * HOUR_MS)
+    put_job(node, "timed/b", running=(Run("a process", "web2", now_ms, now_ms + HOUR_MS),))
+    put_job(node, "timed/c", last=failure)
+    put_job(node, "timed/d", next_ms=now_ms - HOUR_MS, due_ms=now_ms - HOUR_MS)
+    put_job(node, "untimed", last=success)
+    table = page.get_by_role("table", name="Jobs")
+    expect(table.locator(".badge")).to_have_text(["failed", "overdue", "ok", "running"])
+    runs = [f"on {MARKUP} exited with 3", "No host has started", "1 min 30 s, exit code 0", "web2"]
+    expect(table.locator("td.grow")).to_contain_text(runs)
+    assert_fits(page)
+    assert page.locator(".table-scroll").evaluate("box => box.scrollWidth <= box.clientWidth")
+
+    put_job(node, "timed/c", last=success)
+    page.get_by_role("searchbox").fill("timed/c")
+    expect(table.locator(".badge")).to_have_text(["ok"])
