@@ -63,7 +63,7 @@ class Cause(NamedTuple, Generic[Change]):
 
     @property
     def first_revision(self) -> int:
-        """The revision to blame. Later writes have merely failed to repair it."""
+        """The revision with which the change began. No keys have worked since."""
         return self.first.revision if self.first else self.revision
 
 

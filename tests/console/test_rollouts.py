@@ -2,60 +2,17 @@
 
 import json
 import re
-import subprocess
-from contextlib import ExitStack
 
-import pytest
 from playwright.sync_api import expect
 
-from anchor.client import Client
-from anchor.conventions.rollouts import Attempt, Status, encode
-from tests.cluster.processes import command
+from anchor.conventions.rollouts import Attempt, Status, digest_of, encode
 from tests.console.clusters import post
 from tests.console.keys.store import press, put_all
+from tests.console.rollout_hosts import client, expect_states, start_host, table_of
 from tests.console.tabs import MARKUP, assert_fits
 from tests.support.waiting import eventually
 
-
-@pytest.fixture
-def client(cluster):
-    with Client(cluster.nodes[0].url) as connected:
-        yield connected
-
-
-@pytest.fixture
-def start_host(cluster, tmp_path):
-    """Return a function that starts a ``sync``, whose command fails or hangs as the file says."""
-    with ExitStack() as stack:
-
-        def start(name, prefix, rollout):
-            path = tmp_path / f"{name}.json"
-            script = f"if grep -q hang {path}; then sleep 120; fi; ! grep -q bad {path}"
-            flags = ["--to", str(path), "--rollout", rollout, "--endpoints", cluster.nodes[0].url]
-            line = [*command(), "sync", prefix, *flags, "--", "sh", "-c", script]
-            process = stack.enter_context(subprocess.Popen(line))
-            stack.callback(process.kill)
-            return process
-
-        yield start
-
-
-def table_of(page, name):
-    return page.get_by_role("table", name=f"Hosts of {name}", exact=True)
-
-
-def expect_states(page, node, name, states):
-    """Wait until ``rollout`` reports these states in any order, and the page has the same rows."""
-
-    def reported():
-        line = [*command(), "rollout", name, "--json", "--endpoints", node.url]
-        hosts = json.loads(subprocess.check_output(line))["hosts"]
-        return hosts if sorted(each["state"] for each in hosts) == states else None
-
-    hosts = eventually(f"the states are {states}", reported)
-    fields = [(h["host"], h["revision"] or "\N{EN DASH}", h["state"], h["error"]) for h in hosts]
-    cells = table_of(page, name).get_by_role("cell")
-    expect(cells).to_have_text([str(cell) for row in fields for cell in row])
+__all__ = ["client", "start_host"]
 
 
 def test_the_view_finds_a_rollout_and_follows_it_as_the_subcommand_does(
@@ -134,10 +91,16 @@ def test_a_restricted_user_sees_the_rollouts_that_it_may_read(tabs, secure_clust
     page = tabs.open(node, "rollouts", token=token)
     expect(page.get_by_role("heading", level=2)).to_have_text(["fleet/mine"])
     expect(page.get_by_role("cell")).to_have_text(["web1:/a", "7", "current", ""])
+    expect(page.get_by_text("These states may be out of date")).to_be_visible()
+
+    token = post(node, "/users/no-fleet/tokens", {"read": [{"prefix": "no-fleet/"}]})["token"]
+    page = tabs.open(node, "rollouts", token=token)
+    expect(page.get_by_text("You may not read all of “rollouts/”")).to_be_visible()
+    expect(page.get_by_text("No rollouts that you may see")).to_be_visible()
 
 
 def test_a_broken_host_links_to_the_change_whose_undo_skips_the_records(tabs, cluster, client):
-    host, prefixes = "web1:/a", {"linked-app/": "digest"}
+    host, prefixes = "web1:/a", {"linked-app/": digest_of({b"mode": b"bad"})}
     revision = client.put("linked-app/mode", "bad").revision
     failure = Attempt("1" * 16, host, revision, prefixes, [*prefixes], error="no", version=revision)
     record = client.put(f"linked/attempts/{failure.id}", encode(failure)).revision
@@ -153,6 +116,14 @@ def test_a_broken_host_links_to_the_change_whose_undo_skips_the_records(tabs, cl
     page.get_by_role("button", name="Undo…").click()
     expect(page.get_by_role("dialog")).to_contain_text("1 rollout record")
     expect(page.get_by_role("dialog")).to_contain_text("nothing left to undo")
+
+
+def test_a_rollout_that_is_too_large_for_the_node_points_to_the_subcommand(tabs, cluster, client):
+    for number in range(3):
+        client.put(f"large/hosts/web{number}:/a", " " * 600_000 + encode(Status(f"web{number}:/a")))
+    page = tabs.open(cluster.nodes[0], "rollouts?prefix=large")
+    expect(page.locator(".command")).to_contain_text(re.compile(r"anchor.pyz rollout .* -- large"))
+    client.delete_prefix("large/")
 
 
 def test_the_history_hides_the_records_of_a_rollout_but_no_similar_keys(

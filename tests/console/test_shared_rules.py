@@ -1,14 +1,12 @@
-"""The console repeats the rules of undo and of rollout states. Both languages get these cases."""
+"""The console repeats the rules of undo. Both languages get these cases."""
 
 from __future__ import annotations
-
-from dataclasses import asdict, replace
 
 from anchor.cli.undo.conflicts import UndoChecker
 from anchor.cli.undo.plan import Plan, State
 from anchor.client import Client
 from anchor.conventions.jobs import Record
-from anchor.conventions.rollouts import Attempt, Status, Version, encode, host_states
+from anchor.conventions.rollouts import Attempt, Version, encode
 from tests.console.keys.store import transact
 
 A, B, C = ({"value": each} for each in "abc")
@@ -47,40 +45,6 @@ PLAN_UNDO = """async (revision) => {
   return Object.fromEntries(steps.map(({ key, state }) => [key, state]));
 }"""
 
-OLD, NEW = {"app/": "old"}, {"app/": "new"}
-FAILURE = Attempt("1", "a", prefixes=NEW, changed=["app/"], error="why", process="p")
-
-
-def status(host, state, attempt="", prefixes=NEW):
-    version = 2 if prefixes == NEW else 1
-    return Status(host, state, attempt=attempt, prefixes=prefixes, version=version)
-
-
-# The statuses, the failures, and the states in the order of the hosts. "!" marks an obstacle.
-ROLLOUT_CASES = {
-    "in progress": ([status("b", "applying"), status("a", "current")], [], "current applying"),
-    "behind": ([status("a", "current", "", OLD), status("b", "current")], [], "waiting current"),
-    "failed": ([status("a", "failed", "1"), status("b", "held", "1")], [FAILURE], "failed! held"),
-    "retried": ([status("a", "failed", "1"), status("b", "held", "1")], [], "waiting waiting"),
-    "broken": ([status("a", "broken", "1")], [FAILURE], "broken!"),
-    "broken and retried": ([status("a", "broken", "1")], [], "broken"),
-    "died": ([status("b", "waiting")], [FAILURE], "failed! waiting"),
-    "died alone": ([], [FAILURE], "failed!"),
-    "died on old keys": ([status("b", "current")], [replace(FAILURE, prefixes=OLD)], "current"),
-    "died on a template": ([status("b", "current")], [replace(FAILURE, changed=[])], "current"),
-    "held by a template": (
-        [status("b", "held", "1")],
-        [replace(FAILURE, changed=[])],
-        "failed! held",
-    ),
-    "about to try again": ([status("a", "waiting")], [FAILURE], "waiting"),
-    "failed on 0.5.0": ([status("a", "waiting")], [replace(FAILURE, process="")], "failed!"),
-}
-SURVEY = """async (records) => {
-  const { isObstacle, survey } = await import("/ui/views/rollouts/survey.js");
-  return survey(records).map((host) => host.state + (isObstacle(host) ? "!" : "")).join(" ");
-}"""
-
 
 def write_states(node, position):
     """Give each key its state at this position, and return the revision."""
@@ -107,13 +71,3 @@ def test_both_languages_plan_the_same_undo(tabs, cluster):
     with Client(node.url, sessions=False) as client:
         assert plan_undo(client, revision) == expected
     assert tabs.open(node, "keys").evaluate(PLAN_UNDO, revision) == expected
-
-
-def test_both_languages_find_the_same_rollout_states(tabs, cluster):
-    page = tabs.open(cluster.nodes[0], "keys")
-    for name, (statuses, failures, expected) in ROLLOUT_CASES.items():
-        hosts = host_states(statuses, failures, NEW)
-        states = [each.state + ("!" if each.is_obstacle else "") for each in hosts]
-        assert " ".join(states) == expected, name
-        records = {"statuses": [*map(asdict, statuses)], "failures": [*map(asdict, failures)]}
-        assert page.evaluate(SURVEY, records) == expected, name

@@ -43,6 +43,8 @@ PATHS = {  # the longest path that matches decides
     "tests/console/test_buttons_access.py": SYSTEM,
     "tests/console/test_buttons_editors.py": SYSTEM,
     "tests/console/test_buttons_history.py": SYSTEM,
+    "tests/console/test_jobs.py": SYSTEM,
+    "tests/console/test_rollout_stories.py": SYSTEM,
     "tests/console/test_services.py": SYSTEM,
     "tests/console/test_serving.py": SYSTEM,
     "tests/console/test_shared_rules.py": SYSTEM,

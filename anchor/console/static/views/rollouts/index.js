@@ -1,4 +1,4 @@
-// The Rollouts view: each host of each rollout, with its revision, state and last error.
+// The Rollouts view: each host of each rollout, in the state that the node has decided.
 
 import { searchInput } from "../../components/controls.js";
 import { badge, card, command, notice } from "../../components/display.js";
@@ -7,14 +7,15 @@ import { table } from "../../components/table.js";
 import { getJson } from "../../lib/api.js";
 import { printable } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
-import { formatCount, plural } from "../../lib/format.js";
-import { parseSpelling, spell } from "../../lib/keys.js";
-import { href } from "../../lib/links.js";
+import { formatCount, plural, sentence } from "../../lib/format.js";
+import { bytesOf, endpointsFlag, parseSpelling, shellWord, spell } from "../../lib/keys.js";
+import { failureParts } from "./failure.js";
 import { findRollouts, readRollout } from "./requests.js";
-import { isObstacle, survey } from "./survey.js";
 
 const RELOAD_MS = 1000;
 const MAX_ROLLOUTS = 20;
+const MAX_PAUSES = 5;
+const USUAL_PREFIX = "rollouts/";
 const SEARCH_REST = 20; // times the duration of a search, which bounds its load on a large store
 const MAX_REST_MS = 10_000; // so that one slow response does not hide new rollouts for long
 const TONES = new Map(Object.entries({
@@ -30,7 +31,7 @@ const COLUMNS = [
 /** Show the rollouts whose names start with the URL's prefix in `root`. */
 export function mount(root, context) {
   const parameter = () => context.params.get("prefix") ?? "";
-  let search = null;
+  let [search, known] = [null, null];
 
   async function load(signal) {
     const [prefix, start] = [parameter(), performance.now()];
@@ -40,14 +41,18 @@ export function mount(root, context) {
       const restMs = Math.min(MAX_REST_MS, SEARCH_REST * (end - start));
       search = { ...found, prefix, restsUntil: end + restMs };
     }
-    const { names, isComplete } = search;
+    const names = search.names.slice(0, MAX_ROLLOUTS);
     const { revision } = await getJson("/revision", { signal });
-    const reading = { user: context.user, revision, signal };
-    const loadOne = (name) => loadRollout(name, reading);
-    const rollouts = await Promise.all(names.slice(0, MAX_ROLLOUTS).map(loadOne));
+    const inputs = JSON.stringify([revision, names]);
+    if (known?.inputs !== inputs) {
+      const found = await Promise.all(names.toSorted().map((name) => readRollout(name, signal)));
+      known = { inputs, rollouts: found.flat().sort(failedFirst) };
+    }
+    const wanted = prefix || USUAL_PREFIX;
     return {
-      rollouts: rollouts.filter(({ hosts }) => hosts.length),
-      isComplete: isComplete && names.length <= MAX_ROLLOUTS,
+      rollouts: known.rollouts,
+      isComplete: search.isComplete && search.names.length <= MAX_ROLLOUTS,
+      hidden: !context.user.mayReadPrefix(bytesOf(parseSpelling(wanted))) && wanted,
       prefix,
     };
   }
@@ -69,39 +74,57 @@ export function mount(root, context) {
   });
 }
 
-async function loadRollout(name, reading) {
-  return { name: spell(name), hosts: survey(await readRollout(name, reading)) };
+function failedFirst(first, second) {
+  return (second.state === "failed") - (first.state === "failed");
 }
 
-function render({ rollouts, isComplete, prefix }) {
+function render({ rollouts, isComplete, hidden, prefix }) {
   const hint = "There may be more rollouts. Type the start of a name to find them.";
+  const caveat = `You may not read all of “${hidden}”, so rollouts may be missing.`;
+  const cards = rollouts.map((each) => (each.isTooLarge ? largeCard : rolloutCard)(each));
   return [
+    hidden && h("div", { key: "caveat" }, notice("info", caveat)),
     !isComplete && h("div", { key: "hint" }, notice("info", hint)),
-    rollouts.length ? rollouts.map(rolloutCard) : card({ key: "none" }, noRollouts(prefix)),
+    cards.length ? cards : card({ key: "none" }, noRollouts(prefix, hidden)),
   ];
 }
 
-function noRollouts(prefix) {
+function noRollouts(prefix, hidden) {
   if (prefix) {
     const text = `No rollout that you may see starts with “${prefix}”.`;
     return emptyState({ icon: "search", title: "No matching rollouts", text });
   }
+  if (hidden) return emptyState({ icon: "lock", title: "No rollouts that you may see" });
   const text = "The hosts of a rollout apply each change in turn. To try one, run:";
   const example = command("anchor.pyz sync app/ --to app.json --rollout rollouts/app -- sleep 5");
   return emptyState({ icon: "rollout", title: "No rollouts", text }, example);
 }
 
-function rolloutCard({ name, hosts }) {
-  const count = (wanted) => hosts.filter(({ state }) => state === wanted).length;
-  const isCurrent = count("current") === hosts.length;
-  const state = hosts.some(isObstacle) ? "failed" : isCurrent ? "current" : "waiting";
+function rolloutCard(rollout) {
+  const { state, hosts, pauses, verified } = rollout;
+  const name = spell(rollout.name);
   const actions = badge(state, TONES.get(state));
-  const subtitle = `${formatCount(count("current"))} of ${plural(hosts.length, "host")} current`;
-  const revision = hosts.find(({ change }) => change)?.change;
-  const link = revision && h("a", { href: href("history", { revision }) }, `revision ${revision}`);
+  const current = hosts.filter((host) => host.state === "current").length;
+  const subtitle = `${formatCount(current)} of ${plural(hosts.length, "host")} current`;
+  const caveat = "These states may be out of date, because the hosts' keys could not be compared " +
+    "with them. You may not read those keys, or there are too many.";
+  const notes = [
+    ...pauses.slice(0, MAX_PAUSES).map((reason) => h("p", sentence(printable(reason)))),
+    ...failureParts(rollout),
+    !verified && h("p.muted", caveat),
+  ].filter(Boolean);
+  const empty = h("p.rollouts-notes.muted", "No host is running.");
+  const key = ({ host }) => host;
   return card(
     { key: `/${name}`, title: name, subtitle, actions, flush: true },
-    table({ label: `Hosts of ${name}`, columns: COLUMNS, rows: hosts, key: ({ host }) => host }),
-    link && h("p.small.rollouts-change", "The failed change is ", link, "."),
+    table({ label: `Hosts of ${name}`, columns: COLUMNS, rows: hosts, key, empty }),
+    notes.length > 0 && h(".rollouts-notes", notes),
   );
+}
+
+function largeCard({ name }) {
+  const title = spell(name);
+  const line = `anchor.pyz rollout ${endpointsFlag()} -- ${shellWord(name)}`;
+  const text = "This rollout has too many records for the console. To see it, run:";
+  return card({ key: `/${title}`, title }, h(".stack", h("p", text), command(line)));
 }

@@ -1,4 +1,4 @@
-// Finds rollouts and reads their keys, whose layout anchor/conventions/rollouts.py describes.
+// Finds the names of rollouts in their keys, whose layout anchor/conventions/rollouts.py describes.
 // Names, keys and values are byte strings.
 
 import { getJson } from "../../lib/api.js";
@@ -9,16 +9,15 @@ const PAGE_KEYS = 1000;
 const SAMPLE_KEYS = 5;
 const MAX_SEARCH_PAGES = 10;
 const SEARCHES = {
-  "/hosts/": /^(.+?)\/hosts\/[^/]*:/s,
   "/attempts/": /^(.+)\/attempts\/[0-9a-f]{16,}$/s, // remains when all hosts have stopped
+  "/hosts/": /^(.+?)\/hosts\/[^/]*:/s,
 };
-const ADDED = { version: 0, process: "" }; // Records of 0.5.0 may lack these.
-const SHARED = { host: "", error: "", prefixes: {}, ...ADDED };
-const STATUS = { ...SHARED, state: "", revision: 0, attempt: "" };
-const ATTEMPT = { ...SHARED, id: "", changed: [], good: 0 };
-const DIED = "the host died or lost contact during its turn";
+const STATUS = { host: "", error: "", prefixes: {}, state: "", revision: 0, attempt: "" };
 
-/** Return the `names` that may be rollouts, and whether the search of the keys `isComplete`. */
+/**
+ * Return the `names` that may be rollouts, and whether the search of the keys `isComplete`. Those
+ * with attempts come first, because they may have failed.
+ */
 export async function findRollouts(prefix, signal) {
   const names = new Set();
   let isComplete = true;
@@ -27,25 +26,14 @@ export async function findRollouts(prefix, signal) {
     isComplete &&= found.isComplete;
     for (const { name } of found.entries) names.add(name.match(pattern)?.[1]);
   }
-  return { names: [...names].filter(Boolean).sort(), isComplete };
+  return { names: [...names].filter(Boolean), isComplete };
 }
 
-/** Return the `statuses` of the running hosts, and the attempts that are `failures`. */
-export async function readRollout(name, { user, revision, signal }) {
-  const read = async (part) => {
-    return (await list(`${name}/${part}/`, { revision, values: true }, signal)).entries;
-  };
-  const [hosts, attempts, turns] = await Promise.all(["hosts", "attempts", "turn"].map(read));
-  const hasEnded = ({ id }) => {
-    const key = `${name}/turn/${id}`;
-    return user.mayRead(bytesOf(key)) && !turns.some((turn) => turn.name === key);
-  };
-  const hasFailed = (each) => !each.is_pause && (each.error || hasEnded(each));
-  const failures = records(attempts, ATTEMPT).filter(hasFailed);
-  return {
-    statuses: records(hosts, STATUS),
-    failures: failures.map((each) => ({ ...each, error: each.error || DIED })),
-  };
+/** Return the node's description of the rollout with a name, as a list of at most one. */
+export async function readRollout(name, signal) {
+  const query = { name: bytesOf(name) };
+  const { rollouts, truncated } = await getJson("/rollouts", { query, signal });
+  return truncated ? [{ name, isTooLarge: true }] : rollouts.map((each) => ({ ...each, name }));
 }
 
 /** Return whether a host had a status at a revision, or false if that cannot be read. */
@@ -59,7 +47,7 @@ export async function hasHosts(name, revision, signal) {
   }
 }
 
-async function list(prefix, options, signal, maxPages = Infinity) {
+async function list(prefix, options, signal, maxPages) {
   const query = { limit: PAGE_KEYS, ...options, prefix: bytesOf(prefix), readable: true };
   const entries = [];
   for (let count = 0; count < maxPages; count++) {
@@ -79,7 +67,7 @@ function records(entries, model) {
   const fits = (record) => Object.keys(model).every((name) => {
     return record[name]?.constructor === model[name].constructor;
   });
-  return entries.map(({ value }) => ({ ...ADDED, ...parse(value) })).filter(fits);
+  return entries.map(({ value }) => ({ ...parse(value) })).filter(fits);
 }
 
 function parse(value) {

@@ -1,0 +1,58 @@
+"""The Rollouts view agrees with ``rollout`` and ``doctor`` on a failure, and on its end."""
+
+import shlex
+import subprocess
+
+from playwright.sync_api import expect
+
+from tests.cluster.processes import command
+from tests.console.rollout_hosts import client, expect_states, start_host
+from tests.console.tabs import MARKUP
+from tests.support.waiting import eventually
+
+__all__ = ["client", "start_host"]
+
+
+def test_an_innocent_later_write_is_not_blamed(tabs, cluster, client, start_host):
+    node, name, prefix = cluster.nodes[0], "rollouts/blamed", "blamed app/größe/"
+    client.put(f"{prefix}mode", "good")
+    host = start_host("a", prefix, name)
+    page = tabs.open(node, f"rollouts?prefix={name}")
+    expect_states(page, node, name, ["current"])
+    bad = client.put(f"{prefix}mode", "bad", message=MARKUP).revision
+    innocent = client.put(f"{prefix}other", "fine").revision
+
+    notes = page.locator(".rollouts-notes")
+    expect(notes).to_contain_text(f"up to revision {innocent}")
+    expect(notes).to_contain_text(MARKUP)
+    expect(notes.get_by_role("link")).to_have_text([f"revision {bad}"])
+    change = expect_states(page, node, name, ["failed"])["change"]
+    assert (change["first_revision"], change["revision"]) == (bad, innocent)
+    revert, retry = (shlex.split(each)[1:] for each in notes.locator("code").all_inner_texts())
+    assert revert[:-1] == shlex.split(change["commands"][0])[:-1]  # except for --endpoints
+    assert retry[:-1] == ["rollout", name, "--retry"]
+
+    subprocess.run([*command(), *revert, "--yes"], check=True)
+    expect_states(page, node, name, ["current"])
+    expect(notes).to_have_count(0)
+    host.terminate()
+    host.wait()
+
+
+def test_a_stopped_hosts_failure_ends_with_the_bad_value(tabs, cluster, client, start_host):
+    node, name = cluster.nodes[0], "rollouts/stopped"
+    client.put("stopped-app/mode", "bad")
+    host = start_host("a", "stopped-app/", name)
+    page = tabs.open(node, f"rollouts?prefix={name}")
+    state = page.locator(".card-header .badge")
+    expect(state).to_have_text("failed")
+    host.terminate()
+    eventually("its status is gone", lambda: not list(client.items(f"{name}/hosts/")))
+    assert expect_states(page, node, name, ["failed"])["state"] == "failed"
+    eventually("doctor reports it", lambda: name in node.request("GET", "/doctor")[2].decode())
+
+    client.put("stopped-app/mode", "good")
+    expect(page.get_by_text("No host is running.")).to_be_visible()
+    expect(state).to_have_text(expect_states(page, node, name, [])["state"])
+    expect(state).not_to_have_text("failed")
+    eventually("doctor does not", lambda: name not in node.request("GET", "/doctor")[2].decode())
