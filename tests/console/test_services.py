@@ -63,7 +63,7 @@ def test_the_view_follows_the_instances_that_a_user_may_read(tabs, secure_cluste
     expect(column(page, "Instances", 4)).to_have_text([MARKUP, "new disk"])
 
     status = {"host": "web1:/a", "state": "current", "revision": 7, "error": "", "attempt": ""}
-    value = json.dumps(status | {"prefixes": {}})
+    value = json.dumps(status | {"prefixes": {"canary-app/": "digest"}})
     post(node, "/txn", {"then": [{"put": "canary/hosts/web1:/a", "value": value}]})
     page.get_by_role("link", name="Rollouts").click()
     expect(page.get_by_role("cell")).to_have_text(["web1:/a", "7", "current", ""])
