@@ -128,8 +128,6 @@ class DashboardClient(Client):
         """Read the first page of readable jobs. A missing permission causes no denial."""
         request = page_request("/jobs", "stale", prefix=prefix, readable=b"true")
         response = internal.call(self, request)
-        if response.status == 404:  # 0.11.0 lacks the route.
-            return JobPage()
         with parsing(response):
             return parse_jobs(json_object(response))
 
