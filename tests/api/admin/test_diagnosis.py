@@ -53,4 +53,5 @@ def test_a_user_learns_nothing_about_unreadable_keys_and_causes_no_denial(app):
 def test_a_service_without_a_healthy_instance_is_found_among_too_many(app, monkeypatch):
     monkeypatch.setattr(service_counts, "MAX_SERVICES", 1)
     put(app, keys_of("a", "a:1", "healthy") | keys_of("b", "a:1", "maintenance"))
-    assert summaries(app)[0] == ("fail", "1 service down")
+    worst = app.request("admin", "GET", "/applications").json["topics"][0]
+    assert (worst["summary"], worst["detail"]) == ("1 service down", "b")
