@@ -30,7 +30,7 @@ def test_security(page, shell, past):
     shell.variables["ANCHOR_ENDPOINTS"] = ",".join(each.url for each in past.nodes)
     assert "node1" in page.run("--token-file", {"admin.token": "secure/admin.token"})
 
-    (old_id,) = re.findall(r"^(\S+) +billing", shell.run("./anchor.pyz token list"), re.MULTILINE)
+    (old_id,) = re.findall(r"^(\S+) +billing", page.run("token list"), re.MULTILINE)
     page.run("billing.new")
     page.run("token revoke", {"OLD_ID": old_id})
     token = shell.read("billing.token").strip()
