@@ -29,8 +29,9 @@ if TYPE_CHECKING:
     from anchor.client.http.connections import Request, Response
     from anchor.client.http.credentials import Credentials
     from anchor.client.http.pool import ConnectionPool
-    from anchor.client.iterators import Watch
+    from anchor.client.iterators import Ticks, Watch
     from anchor.client.lock import Lock
+    from anchor.client.ticks.protocol import TickProtocol
 
 # Requests
 
@@ -133,3 +134,11 @@ def close_registration(registration: Registration, reason: str, *, is_crash: boo
     """Close the registration. A crash is recorded as when an exception leaves its ``with``."""
     registration._has_crashed = is_crash
     registration.close(reason)
+
+
+# Schedules
+
+
+def tick_protocol(ticks: Ticks) -> TickProtocol:
+    """Return the protocol of an iterator, through which ``cron`` reports its runs."""
+    return ticks._protocol

@@ -96,7 +96,7 @@ class BlockingClient:
 
     def ticks(self, *arguments: Any, **keywords: Any) -> BlockingWatch:
         """Return an iterator over ticks."""
-        return BlockingWatch(self._loop, self._operations.ticks(*arguments, **keywords))
+        return BlockingTicks(self._loop, self._operations.ticks(*arguments, **keywords))
 
     def lock(self, *arguments: Any, **keywords: Any) -> BlockingLock:
         """Return a lock."""
@@ -290,3 +290,11 @@ def client_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(request.module, "Client", partial(BlockingClient, loop))
     yield
     loop.close()
+
+
+class BlockingTicks(BlockingWatch):
+    """An asyncio iterator over ticks with the blocking interface."""
+
+    def report(self, exit_code: int) -> None:
+        """Record the outcome of the latest tick."""
+        self._loop.run(self._watch.report(exit_code))

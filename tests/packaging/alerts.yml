@@ -446,6 +446,29 @@ tests:
                 or undo the change.
       - {eval_time: 35m, alertname: AnchorRolloutPaused}
 
+  - name: a job alerts once and despite an election, but not for a moment after an outage
+    interval: 15s
+    input_series:
+      - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x12 0 1x30"}
+      - {series: 'anchor_server_has_leader{job="anchor", instance="b"}', values: "1x12 0x30"}
+      - series: 'anchor_job_problem{job="anchor", instance="a", name="jobs/mail", state="failed"}'
+        values: "1x20 stale"
+      - series: 'anchor_job_problem{job="anchor", instance="b", name="jobs/mail", state="failed"}'
+        values: "1x40"
+      - series: 'anchor_job_problem{job="anchor", instance="a", name="jobs/long", state="lost"}'
+        values: "_x4 1x2 stale"
+    alert_rule_test:
+      - {eval_time: 90s, alertname: AnchorJobProblem}
+      - eval_time: 4m
+        alertname: AnchorJobProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, name: jobs/mail, state: failed}
+            exp_annotations:
+              summary: The job jobs/mail is in the state failed.
+              description: >-
+                `anchor.pyz jobs` shows the host and the error. A successful run ends this alert.
+      - {eval_time: 7m, alertname: AnchorJobProblem}
+
   - name: a vacancy alerts for as long as it lasts, also during an election
     interval: 15s
     input_series:

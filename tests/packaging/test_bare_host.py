@@ -128,7 +128,8 @@ def test_cron_uses_the_time_zones_of_the_host(host, start_node):
     _, endpoint = start_node()
     host.output_of("put", "job.ticks", Record(0, "earlier", "", ((0, 0),)).encode(), endpoint)
     cron = ("cron", "job", "* * * * *", "--timezone=Asia/Kathmandu", endpoint)
-    result = host.run(*cron, "--", "sh", "-c", "echo $ANCHOR_TICK_TIME; kill $PPID")
+    script = "echo $ANCHOR_TICK_TIME; read _ _ _ cron _ < /proc/$PPID/stat; kill $cron"
+    result = host.run(*cron, "--", "sh", "-c", script)
     assert result.stdout.endswith(":00+05:45\n"), result.stderr
 
 

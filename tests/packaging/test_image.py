@@ -33,7 +33,8 @@ INSECURE = {"ANCHOR_INSECURE": "1"}
 RUN_ONCE = """
 import os, signal
 print(os.environ["ANCHOR_TICK_TIME"], flush=True)
-os.kill(os.getppid(), signal.SIGTERM)
+cron = open(f"/proc/{os.getppid()}/stat").read().split()[3]
+os.kill(int(cron), signal.SIGTERM)
 """
 
 

@@ -47,7 +47,7 @@ GRANTS = {
     "app": [],  # its role from etcd reads and writes app/
     "deployer": read_write("shop/", "files/", "rollouts/shop/"),
     "shop": ["--read=shop/", "--read=common/", "--read=files/", *read_write("rollouts/shop/")],
-    "jobs": read_write("nightly/", "scheduler/", "cleanup.ticks", "report"),
+    "jobs": read_write("nightly/", "scheduler/", "jobs/cleanup.ticks", "jobs/report", "report"),
     "mail": read_write("services/mail/", "instance-states/services/mail/"),
     "prometheus": [
         "--state",
@@ -228,7 +228,7 @@ def _take_locks(cluster: PastCluster) -> None:
 
 def _leave_records(cluster: PastCluster, release: _Release) -> None:
     sync = "sync", "shop/", "--to=released.yaml", "--rollout=rollouts/shop", "--", "true"
-    cron = "cron", "cleanup", "@every 1s", "--", "touch", "cleaned"
+    cron = "cron", "jobs/cleanup", "@every 1s", "--", "touch", "cleaned"
     with (
         release.running(*sync, **cluster.credentials("shop")) as host,
         release.running(*cron, **cluster.credentials("jobs")) as job,

@@ -167,9 +167,10 @@ def test_locks(page, shell, admin):
         shell.script(name, 'echo "ran since [$ANCHOR_TICK_PREVIOUS]"')
     with shell.running(page.program("client.ticks")) as output:  # it makes up a missed run at once
         wait_for("since 20", output)
-    with page.running("cron cleanup", {"*/5 * * * *": "@every 1s"}) as output:
+    with page.running("cron jobs/cleanup", {"*/5 * * * *": "@every 1s"}) as output:
         wait_for("ran since [20", output)
-    with page.running("cron report") as output:
+        assert "jobs/cleanup" in shell.run("./anchor.pyz jobs")
+    with page.running("cron jobs/report") as output:
         wait_for("T02:30:00+0", output)
 
 

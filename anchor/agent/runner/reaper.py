@@ -49,6 +49,8 @@ _MAX_NAMES = 5
 _POLL_SECONDS = 0.05
 _WARNING_SECONDS = 5.0  # until processes that survive SIGKILL are reported
 
+_signals_for_run: list[int] = []
+
 
 def prctl(option: int, value: int | bytes) -> bool:
     """Set an attribute of this process; return False if the system cannot."""
@@ -235,6 +237,7 @@ def main(  # noqa: PLR0913, PLR0917 - one for each policy of a run
     grace_seconds: float,
     keeps_daemons: bool,  # noqa: FBT001 - the arguments arrive as a tuple
     inherits_descriptors: bool,  # noqa: FBT001
+    is_separate: bool,  # noqa: FBT001
 ) -> None:
     """Run the command. The socket's descriptor is the interpreter's only argument."""
     channel, owner = int(sys.argv[1]), os.getppid()
@@ -243,7 +246,9 @@ def main(  # noqa: PLR0913, PLR0917 - one for each policy of a run
     prctl(PR_SET_NAME, _NAME)
 
     def forward(number: int, _frame: object) -> None:
-        if os.getppid() == owner:  # ``kill $PPID`` in a script means the owner
+        if is_separate and number in TERMINATION_SIGNALS:
+            _signals_for_run.append(number)
+        elif os.getppid() == owner:  # ``kill $PPID`` in a script means the owner
             _send(owner, number)
 
     for number in FORWARDED_SIGNALS:
@@ -306,6 +311,9 @@ def _supervise(  # noqa: C901 - one event loop
             grace_end = now + grace_seconds
             if now > terminated_at + grace_seconds:  # a second SIGTERM could abort a cleanup
                 run.signal(signal.SIGTERM)
+        while _signals_for_run:
+            keeps_daemons = False
+            run.signal(_signals_for_run.pop())
         if now >= min(deadline, grace_end):
             return False
         # The timeout of select does not count the time for which the host is suspended.

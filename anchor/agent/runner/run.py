@@ -56,6 +56,7 @@ class Run:
         inherits_descriptors: bool = False,
         shares_group: bool = False,
         keeps_daemons: bool = False,
+        is_separate: bool = False,
         deadline: float = reaper.NEVER,
         output: int | None = None,
     ) -> None:
@@ -64,7 +65,8 @@ class Run:
         Processes that it leaves behind get SIGTERM, and SIGKILL after its grace period. With
         ``keeps_daemons``, they stay if the run was never signaled. ``on_exit`` is called in another
         thread when the command exits, and again when any such processes are gone. ``output``
-        replaces standard output and error. For ``deadline``, see ``set_deadline``.
+        replaces standard output and error. For ``deadline``, see ``set_deadline``. A signal for
+        the reaper goes to this process, but a stop signal goes to a run that ``is_separate``.
         """
         self.exit_code = -signal.SIGKILL.value
         """The command's, once it ``has_exited``; the negated number if a signal killed it."""
@@ -80,7 +82,7 @@ class Run:
         self._sending = threading.Lock()
         arguments = (
             [*map(os.fsencode, command.words)], command.environment(), deadline,
-            command.grace_seconds, keeps_daemons, inherits_descriptors,
+            command.grace_seconds, keeps_daemons, inherits_descriptors, is_separate,
         )  # fmt: skip
 
         def spawn(passed: list[int]) -> subprocess.Popen[bytes]:

@@ -40,9 +40,12 @@ class Role(NamedTuple):
     """It gets our terminal, signals its workers itself, and may survive SIGHUP and SIGQUIT."""
     enforces_grace: bool = False
     """It is killed if it outlasts a stop signal by its grace period, and each kill is logged."""
+    is_separate: bool = False
+    """A stop signal for its reaper, our only child, ends the run and not this process."""
 
 
-JOB = Role()  # cron and watch
+JOB = Role()  # watch
+CRON = Role(is_separate=True)
 HOOK = Role(enforces_grace=True)  # sync
 HOLDER = Role(is_wrapped=True)  # lock and elect
 SERVER = Role(is_wrapped=True, is_server=True, enforces_grace=True)  # exec and register
@@ -117,6 +120,7 @@ class Supervisor:
                 command, report_exit, deadline=deadline, shares_group=self._shares_group,
                 stdin=gets_input and not has_null_input(),  # It then gets a writable /dev/null.
                 inherits_descriptors=role.is_wrapped, keeps_daemons=not role.is_wrapped,
+                is_separate=role.is_separate,
             )  # fmt: skip
             return self.run
 

@@ -80,6 +80,9 @@ class MetricsHandler:
             rollouts = results["rollouts"].get(state, ())
             names = (printable(each["name"], _MAX_LABEL_CHARACTERS) for each in rollouts)
             yield family(f"rollout_{state}", dict.fromkeys(names, 1))
+        jobs = results["jobs"].get("problems", ())
+        labels = ((printable(each["name"], _MAX_LABEL_CHARACTERS), each["state"]) for each in jobs)
+        yield family("job_problem", dict.fromkeys(labels, 1))
 
     def _http_metrics(self) -> Iterator[Family]:
         accounting = self._accounting

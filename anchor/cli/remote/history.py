@@ -132,7 +132,7 @@ def note_restriction() -> None:
 def list_pages(
     client: Client, route: str, prefix: bytes, consistency: str, **parameters: bytes | int | None
 ) -> Iterator[dict[str, Any]]:
-    """Yield the pages of ``/kv`` or ``/locks``, with a note if the user may read only a part."""
+    """Yield the pages of a listing such as ``/kv``, with a note if only a part is readable."""
     pages = readable_pages(client, route, prefix, consistency, note_restriction, **parameters)
     return (page for _, page in pages)
 

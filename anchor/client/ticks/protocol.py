@@ -9,6 +9,9 @@
    outcome finds out from its next read. If another claim came first, nobody gets the earlier time.
 5. A restored record lacks the claims that followed the backup. A restore sets the revision to its
    own time (:mod:`anchor.fsm.mvcc.revision_bump`), and no time before that one is claimed.
+6. Between claims, a process updates only the record's progress, and again only if the record is
+   unchanged. It never creates the key, and leaves a restored record alone until a claim has
+   followed the restore, because step 5 recognizes such a record by its revision.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ import os
 import secrets
 import socket
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime  # noqa: TC003 - for ``get_type_hints(Tick)``
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -28,10 +31,11 @@ from anchor.client.errors import ClientError, Refused
 from anchor.client.http.arguments import path_of, to_bytes
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import PARSE_ERRORS, is_transient, revision_of
+from anchor.client.ticks.progress import Reporter
 from anchor.client.ticks.schedule import seconds_of, to_datetime, to_ms
 from anchor.client.transactions import Key
 from anchor.conventions.defaults import TICK_GRACE_SECONDS
-from anchor.conventions.jobs import KEY_SUFFIX, MAX_SKEW_MS, Record
+from anchor.conventions.jobs import KEY_SUFFIX, MAX_SKEW_MS, Outcome, Progress, Record, Run
 from anchor.conventions.revisions import time_ms_of
 from anchor.conventions.warning_limiter import WarningLimiter
 
@@ -46,6 +50,9 @@ GRACE_SECONDS = TICK_GRACE_SECONDS
 LOGGER = "anchor.client.ticks"
 
 POLL_SECONDS = 1.0
+_HEARTBEAT_SECONDS, _RETRY_SECONDS = 30.0, 5.0
+_UPDATE_ATTEMPTS, _REQUEST_SECONDS = 3, 5.0
+MAX_UPDATE_SECONDS = 2 * _UPDATE_ATTEMPTS * _REQUEST_SECONDS
 REPEAT_WARNING_SECONDS = 300.0
 INFO, WARNING = 20, 30  # the levels of ``logging``
 
@@ -71,9 +78,17 @@ class Host:
         """Return the wall clock's time since the Unix epoch."""
         return int(1000 * time.time())
 
+    def monotonic(self) -> float:
+        """Return seconds on a clock that is never set."""
+        return clock()
+
+    def name(self) -> str:
+        """Return the host's name."""
+        return socket.gethostname()
+
     def owner(self) -> str:
         """Return a name that no other iterator has, not even a copy in a forked process."""
-        return f"process {os.getpid()} on {socket.gethostname()} ({self._nonce})"
+        return f"process {os.getpid()} on {self.name()} ({self._nonce})"
 
     def log(self, level: int, message: str) -> None:
         """Log a message."""
@@ -98,6 +113,7 @@ class _Reading(NamedTuple):
 class _Claim(NamedTuple):
     time_ms: int
     previous_ms: int | None
+    run: Run
 
 
 class TickProtocol:
@@ -118,6 +134,8 @@ class TickProtocol:
         if self._grace_ms < 1000:
             raise ValueError(f"grace must be at least 1 second, not {grace}: a claim takes time")
         self.is_closed = False
+        self.has_heartbeats = False
+        """Whether the caller calls ``heartbeat`` during each run, and ``finish`` after it."""
         self._name = raw_name.decode(errors="backslashreplace")
         self._key = raw_name + KEY_SUFFIX
         self._operations = operations
@@ -129,6 +147,13 @@ class TickProtocol:
         self._settled: int | None = None  # the last time that was claimed or given up
         self._announced: int | None = None
         self._pending: _Claim | None = None  # its transaction may have been applied
+        self._run: Run | None = None  # the latest one
+        self._is_running = False
+        self._outcome: Outcome | None = None  # until it is written
+        self._is_outdated = False  # whether the record may misstate this process's run
+        self._is_starting = True
+        self._update_at = 0.0
+        self._clock_error_ms = 0  # only if it exceeds MAX_SKEW_MS
         self._may_write = False
         self._is_unavailable = False
         self._warnings = WarningLimiter(REPEAT_WARNING_SECONDS)
@@ -147,6 +172,8 @@ class TickProtocol:
                 if self._announced != period.stop:
                     self._announced = period.stop
                     self._log(INFO, f"the next run is at {self._show(period.stop)}")
+                if period.stop - self._host.wall_clock_ms() > 1000 * POLL_SECONDS:
+                    await self.heartbeat()
                 await pause(
                     min(POLL_SECONDS, max(1, period.stop - self._host.wall_clock_ms()) / 1000)
                 )
@@ -157,11 +184,67 @@ class TickProtocol:
             except ClientError as error:
                 if not is_transient(error):
                     raise
-                if not self._is_unavailable:
-                    self._log(WARNING, f"{error}; retrying")
-                self._is_unavailable = True
+                self._report_outage(error)
                 await pause(delays.next())
         return None
+
+    async def heartbeat(self) -> None:
+        """Update the record's progress, unless that was done recently. Only logs an error."""
+        if self._host.monotonic() >= self._update_at:
+            await self._update()
+
+    async def finish(self, exit_code: int | None, error: str = "") -> None:
+        """Record the end of the latest run, which has no outcome if ``exit_code`` is None."""
+        if self._run is None:
+            raise RuntimeError("there is no run to report; call report() after receiving a tick")
+        if exit_code is not None:
+            error = error or (f"exited with {exit_code}" if exit_code else "")
+            _, host, start_ms, _ = self._run
+            self._outcome = Outcome(host, start_ms, self._reporter().now_ms, exit_code, error)
+        self._is_running, self._is_outdated = False, True
+        await self._update()
+
+    async def flush(self) -> None:
+        """Make a last attempt to record that no run is left. Call it before the process ends."""
+        self._is_running = False
+        if self._is_outdated:
+            await self._update()
+
+    async def _update(self) -> None:
+        self._update_at = self._host.monotonic() + _RETRY_SECONDS
+        try:
+            for _ in range(_UPDATE_ATTEMPTS):
+                outcome = self._outcome
+                if await self._write_progress(outcome):
+                    self._update_at = self._host.monotonic() + _HEARTBEAT_SECONDS
+                    self._is_starting = False
+                    self._recover()
+                    if self._outcome is outcome:  # Another thread may have reported meanwhile.
+                        self._outcome, self._is_outdated = None, self._is_running
+                    return
+        except ClientError as error:
+            if self._is_running or self._outcome:
+                self._report_outage(error)
+
+    async def _write_progress(self, outcome: Outcome | None) -> bool:
+        """Return False if the record changed between the read and the write."""
+        record, mod_revision, node_ms, revision = await self._read(_REQUEST_SECONDS)
+        if not mod_revision or record.predates_restore(revision, node_ms):
+            return True
+        reporter, key = self._reporter(), Key(self._key)
+        progress = reporter.with_schedule(record.progress, is_starting=self._is_starting)
+        progress = reporter.with_run(progress, self._run if self._is_running else None, outcome)
+        if progress == record.progress:
+            return True
+        put = key.put(replace(record, progress=progress).encode())
+        is_unchanged = key.mod_revision == mod_revision
+        result = await self._operations.txn([is_unchanged], [put], timeout=_REQUEST_SECONDS)
+        return result.succeeded
+
+    def _reporter(self) -> Reporter:
+        host_ms = self._host.wall_clock_ms()
+        now_ms = host_ms - self._clock_error_ms
+        return Reporter(self._host.owner(), self._schedule, self._grace_ms, now_ms, host_ms)
 
     def _current_period(self) -> range:
         now_ms = self._host.wall_clock_ms()
@@ -190,20 +273,34 @@ class TickProtocol:
             reason = "which may have run before the cluster was restored"
             self._warn("restored", f"skipped the run at {self._show(due_ms)}, {reason}")
         elif not self.is_closed:
-            claim = self._pending = _Claim(due_ms, record.previous(due_ms))
-            put = key.put(record.with_claim(due_ms, owner, self._schedule, node_ms).encode())
+            claim, claimed = self._prepare_claim(reading, due_ms)
+            self._pending, self._is_outdated = claim, True
+            put = key.put(claimed.encode())
             outcome = await self._operations.txn([key.mod_revision == mod_revision], [put])
             if outcome.succeeded:
                 return self._deliver(claim)
         self._recover()
         return None
 
+    def _prepare_claim(self, reading: _Reading, due_ms: int) -> tuple[_Claim, Record]:
+        record, _, node_ms, revision = reading
+        reporter, progress = self._reporter(), record.progress
+        run = Run(reporter.owner, self._host.name(), reporter.now_ms, reporter.now_ms)
+        if record.predates_restore(revision, node_ms):  # Its runs may have ended long ago.
+            progress = Progress(progress.last)
+        progress = reporter.with_run(progress, None, self._outcome)
+        progress = reporter.with_claim(progress, run if self.has_heartbeats else None)
+        claimed = record.with_claim(due_ms, reporter.owner, self._schedule, node_ms)
+        return _Claim(due_ms, record.previous(due_ms), run), replace(claimed, progress=progress)
+
     def _deliver(self, claim: _Claim) -> Tick | None:
-        time_ms, previous_ms = claim
+        time_ms, previous_ms, run = claim
         self._pending, self._settled = None, time_ms
         self._recover()
         if self._is_missed(time_ms):
             return None
+        self._run, self._is_running = run, self.has_heartbeats
+        self._update_at = self._host.monotonic() + _HEARTBEAT_SECONDS
         if previous_ms is None:
             return Tick(self._datetime(time_ms), None)
         if self._schedule.after(previous_ms) < time_ms:
@@ -211,16 +308,18 @@ class TickProtocol:
             self._warn("skipped", f"skipped the times between {between}, which no process claimed")
         return Tick(self._datetime(time_ms), self._datetime(previous_ms))
 
-    async def _read(self) -> _Reading:
+    async def _read(self, timeout: float | None = None) -> _Reading:
         sent_ms = self._host.wall_clock_ms()
         request = Request("GET", path_of(self._key), None, {"Accept": "application/json"})
-        response = await self._operations._call(request, None)  # noqa: SLF001 - for the Date header
+        response = await self._operations._call(request, timeout)  # noqa: SLF001 - for its Date
         now_ms = self._host.wall_clock_ms()
         try:
             node_ms = to_ms(parsedate_to_datetime(response.headers.get("Date", "")))
         except PARSE_ERRORS:
             node_ms = now_ms
+        self._clock_error_ms = 0
         if not sent_ms - MAX_SKEW_MS <= node_ms <= now_ms + MAX_SKEW_MS:
+            self._clock_error_ms = now_ms - node_ms
             clocks = f"{self._show(now_ms)}, but a node's shows {self._show(node_ms)}"
             self._warn("clock", f"this host's clock shows {clocks}; correct the wrong one")
         revision = revision_of(response)
@@ -260,6 +359,11 @@ class TickProtocol:
                 f"the schedule is {str(self._schedule)!r} here, but {record.owner} used "
                 f"{record.schedule!r}; all processes should use the same",
             )
+
+    def _report_outage(self, error: ClientError) -> None:
+        if not self._is_unavailable:
+            self._is_unavailable = True
+            self._log(WARNING, f"{error}; retrying")
 
     def _recover(self) -> None:
         if self._is_unavailable:

@@ -13,6 +13,7 @@ from anchor.diagnostics.checks import (
     history,
     internal_errors,
     issuers,
+    jobs,
     rollouts,
     security,
     services,
@@ -54,5 +55,6 @@ CHECKS: Mapping[str, Callable[[Cluster], list[Finding]]] = {
     "restore": backups.check_restore,
     "rollouts": rollouts.check_rollouts,
     "services": services.check_services,
+    "jobs": jobs.check_jobs,
 }
 """The checks in the order of their findings. Scripts rely on the names."""

@@ -248,6 +248,13 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
             "1 for each paused rollout below rollouts/ that the caller may read; at most 20.",
             "rollout",
         ),
+        _gauge(
+            "job_problem",
+            "1 for each failed, overdue or lost job below jobs/ that the caller may read; "
+            "at most 20.",
+            "name",
+            "state",
+        ),
     ),
     "HTTP": (
         _counter(

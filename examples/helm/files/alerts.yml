@@ -358,6 +358,23 @@ groups:
             `anchor.pyz rollout NAME` gives the reason. Repair or stop the host that it names, or
             undo the change.
 
+      # With --secure, the scrape's token must also read jobs/.
+      - alert: AnchorJobProblem
+        expr: |
+          max by (job, name, state) (
+            last_over_time((  # spans an election
+              anchor_job_problem
+              and on (job, instance) anchor_server_has_leader == 1  # others may be out of date
+            )[1m:15s])
+          ) > 0
+        for: 2m  # After an outage of the cluster, the hosts first have to report again.
+        labels:
+          severity: warning
+        annotations:
+          summary: "The job {{ $labels.name }} is in the state {{ $labels.state }}."
+          description: >-
+            `anchor.pyz jobs` shows the host and the error. A successful run ends this alert.
+
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m

@@ -1,6 +1,7 @@
 """``GET /jobs``, and the search for ``doctor`` and the metrics."""
 
 import json
+import re
 import time
 from types import SimpleNamespace
 
@@ -85,3 +86,16 @@ def test_a_damaged_field_hides_no_job(app, fields):
     value = json.dumps(json.loads(record()) | fields).encode()
     app.store.commit(encode_put(b"jobs/b.ticks", value))
     assert states(app, "prefix=jobs/") == {"jobs/a": "failed", "jobs/b": "unknown"}
+
+
+def test_the_gauge_follows_the_clock_the_keys_and_the_permissions(app, clock):
+    def problems(user="admin"):
+        text = app.request(user, "GET", "/metrics").text
+        return dict(re.findall(r'anchor_job_problem\{name="jobs/(.*)",state="(.*)"\} 1', text))
+
+    assert (problems(), problems("some")) == ({"a": "failed"}, {})
+    clock.seconds += 61
+    assert problems() == {"a": "failed", "b": "overdue"}
+    assert (problems("some"), problems("none")) == ({"b": "overdue"}, {})
+    app.store.commit(encode_put(b"jobs/a.ticks", record()), encode_put(b"jobs/b.ticks", b""))
+    assert problems() == {}

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import json
 import os
+import shlex
 import signal
 import subprocess
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
@@ -131,9 +133,62 @@ def test_a_hanging_run_is_reported_and_ended_at_its_time_limit(node):
         read_until(process, "was killed by SIGTERM")
         assert not is_running(child)
         read_until(process, "child ")
+        assert job_of(node, "hangs")["last"]["error"] == "exceeded --time-limit"
 
 
 def test_a_run_that_ignores_sigterm_is_killed(node):
     script = "trap '' TERM; sleep 600"
     with cron(node, "stubborn", "@every 200ms", "--time-limit=1s", script=script) as process:
         read_until(process, "was killed by SIGKILL")
+
+
+def job_of(node, name):
+    result = run("jobs", name, "--json", f"--endpoints=127.0.0.1:{node.http_port}")
+    (job,) = json.loads(result.stdout)["jobs"]
+    return job
+
+
+def make_due(node, name):
+    """Let a daily job run once, as soon as it starts. Return the arguments of its ``cron``."""
+    with Client(f"127.0.0.1:{node.http_port}") as client:
+        client.put(f"{name}.ticks", Record(0, "earlier", "", ((0, 0),)).encode())
+    far = datetime.now(UTC) + timedelta(hours=12)
+    return name, f"0 {far.hour} * * *", "--grace=25h"
+
+
+def test_a_signal_for_the_run_fails_the_job_and_leaves_cron_running(node):
+    endpoint = f"--endpoints=127.0.0.1:{node.http_port}"
+    with cron(node, *make_due(node, "jobs/hung"), script="echo pid $PPID; sleep 600") as process:
+        reaper = int(read_until(process, "pid ").split()[1])
+        assert job_of(node, "jobs/hung")["state"] == "running"
+        os.kill(reaper, signal.SIGTERM)
+        read_until(process, "the next run is at")
+        eventually("it has failed", lambda: job_of(node, "jobs/hung")["state"] == "failed")
+    listing = run("jobs", "jobs/", endpoint).stdout.decode()
+    assert " 143 " in listing
+    assert "was killed by SIGTERM at" in listing
+    assert b"the job 'jobs/hung' has failed" in run("doctor", endpoint).stdout
+
+
+def test_a_stop_of_cron_is_no_failure(node):
+    with cron(node, *make_due(node, "stopped"), script="echo started; sleep 600") as process:
+        read_until(process, "started")
+        process.terminate()
+        assert process.wait() == -signal.SIGTERM
+    job = job_of(node, "stopped")
+    assert (job["last"], job["problem"]) == (None, None)
+
+
+def test_a_run_that_a_lock_skips_is_no_failure_but_the_same_code_of_its_command_is(node):
+    address = f"127.0.0.1:{node.http_port}"
+    lock = [*COMMAND, "lock", "l", f"--endpoints={address}", "--wait=0", "--", "sh", "-c", "exit 6"]
+    with Client(address) as client, contextlib.ExitStack() as stack:
+        with client.lock("l", ttl=600):
+            process = stack.enter_context(
+                cron(node, "locked", "@every 1s", script=shlex.join(lock))
+            )
+            read_until(process, "was skipped, because its lock is held")
+            read_until(process, " starts")
+            assert job_of(node, "locked")["last"] is None
+        read_until(process, "exited with 6")
+        eventually("it has failed", lambda: job_of(node, "locked")["state"] == "failed")

@@ -515,7 +515,7 @@ def test_arguments_after_double_dash_are_operands() -> None:
         ("del a --consistency stale", "--consistency: applies to reads such as get"),
         (
             "del a --json",
-            "--json: applies to get, ls, rollout, services, log, diff, locks, status, doctor,",
+            "--json: applies to get, ls, rollout, services, log, diff, locks, jobs, status,",
         ),
         ("member add n4", "member add: usage: member add ID ADDR"),
         ("member add n4 h", "member add: h: has no port"),
@@ -526,7 +526,7 @@ def test_arguments_after_double_dash_are_operands() -> None:
         ("leader n2", "leader: usage: leader"),
         (
             "leader transfer n2 --json",
-            "--json: applies to get, ls, rollout, services, log, diff, locks, status, doctor,",
+            "--json: applies to get, ls, rollout, services, log, diff, locks, jobs, status,",
         ),
         ("get a --port 3", "--port: is a node option; use --endpoints with get"),
         ("--port 3 status", "--port: is a node option; use --endpoints with status"),

@@ -63,6 +63,18 @@ class Hourly:
         return self.tick and (to_ms(self.tick.time) - self.START) / HOUR
 
 
+def test_a_reported_outcome_gives_the_job_its_state(cluster, name):
+    with Client(endpoints(cluster)) as client, client.ticks(name, every=0.01) as ticks:
+        with pytest.raises(RuntimeError, match="no run to report"):
+            ticks.report(0)
+        next(ticks)
+        for exit_code, state in (3, "failed"), (0, "ok"):
+            ticks.report(exit_code)
+            next(ticks)  # The claim includes an outcome that could not be written.
+            (job,) = client.administer("GET", f"/jobs?prefix={name}")["jobs"]
+            assert (job["state"], job["last"]["exit_code"]) == (state, exit_code)
+
+
 def test_each_time_goes_to_one_process_across_a_failover(cluster, name):
     times = []
     with Client(endpoints(cluster)) as client, ThreadPoolExecutor(3) as pool:

@@ -36,6 +36,7 @@ NOT_EXERCISED = {
     "anchor_network_snapshot_send_failures",
     "anchor_overload_heaviest_client",  # these two: tests/diagnostics/doctor/test_overload.py
     "anchor_overload_refusals",
+    "anchor_job_problem",  # tests/api/kv/test_jobs.py
     "anchor_rollout_failed",  # tests/api/admin/test_key_searches.py
     "anchor_rollout_paused",  # the same
     "anchor_server_dead_members_removed",

@@ -57,6 +57,7 @@ def healthy_report(member_id="node1", member_ids=("node1", "node2", "node3"), la
         | {"directory_errno": None, "choice_problem": ""},
         "launch": launch or process,
         "rollouts": {"is_current": True}, "services": {"is_current": True},
+        "jobs": {"is_current": True},
         "received_at": 1000.0, "responded_at": 1000.0,
     }  # fmt: skip
 

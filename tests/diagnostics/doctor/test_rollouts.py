@@ -1,9 +1,10 @@
-"""``doctor`` names failed rollouts and services to those who may read their records."""
+"""``doctor`` names failed rollouts, services and jobs to those who may read their records."""
 
 from dataclasses import replace
 
 import pytest
 
+from anchor.conventions.jobs import Outcome, Progress, Record
 from anchor.conventions.rollouts import BROKEN, UNHEALTHY, Attempt, Status, digest_of, encode
 from tests.api.kv.instance_keys import keys_of
 from tests.cluster.harness.secure import new_token, running_secure_cluster
@@ -54,5 +55,10 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         for key, value in keys_of("db", "db1:1", "failing").items():
             put(key, value)
         wait_for(node, "services", "warn", "'db' has instances that are down: 1 failing, 0 healthy")
+        failure = Progress(Outcome("web1", 0, 0, 3, "exited with 3"))
+        put("jobs/mail.ticks", Record(progress=failure).encode())
+        wait_for(node, "jobs", "warn", "'jobs/mail' has failed: the run on web1 exited with 3")
         node.token = other
+        assert "jobs" not in failing(node)  # as for a monitoring token from 0.11.0
+        assert "jobs/mail" not in str(examine(node))
         wait_for(node, "services", "warn", "may not read all of instance-states/services/ and")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from tests.mutants import plans
-from tests.mutants.mutant import Mutant, Simulated
+from tests.mutants.mutant import Mutant, Simulated, Tested
+
+_STORIES = "tests/client/ticks/test_protocol.py::test_a_sample_of_stories"
 
 TICKS = (
     Mutant(
@@ -29,5 +31,21 @@ TICKS = (
         "if time_ms <= last and first <= horizon]",
         "if time_ms <= last]",
         Simulated(plans.SHARED_SCHEDULE, "no convergence after healing"),
+    ),
+    Mutant(
+        "progress-written-after-a-restore",
+        "an outcome makes a restored record look new, and a time that it lacks runs again",
+        "client/ticks/protocol.py",
+        "if not mod_revision or record.predates_restore(revision, node_ms):",
+        "if not mod_revision:",
+        Tested(f"{_STORIES}[check_no_time_runs_twice]"),
+    ),
+    Mutant(
+        "progress-written-unconditionally",
+        "an outcome overwrites another process's claim",
+        "client/ticks/protocol.py",
+        "txn([is_unchanged], [put]",
+        "txn([], [put]",
+        Tested(f"{_STORIES}[check_no_time_runs_twice]"),
     ),
 )

@@ -1,7 +1,8 @@
 """Processes that share one schedule, with the real :mod:`anchor.client.ticks.protocol`.
 
 They are paused and killed, and their wall clocks jump by up to a year. No time may go to two of
-them. After healing, each must get one more tick, whatever was claimed in the future before.
+them, although they also write outcomes. After healing, each must get one more tick, whatever was
+claimed in the future before.
 """
 
 from __future__ import annotations
@@ -47,6 +48,12 @@ class TickClient(Process):
 
     def wall_clock_ms(self):
         return int(START_MS + self.now_ms + self._clock_error_ms)
+
+    def monotonic(self):
+        return self.clock_ms() / 1000
+
+    def name(self):
+        return self.id
 
     def owner(self):
         return f"{self.id}.{self.start_count}"
@@ -100,3 +107,4 @@ class TickClient(Process):
             self._cluster.trace.count("tick: claimed")
             self.is_done = self._is_stopping
             await self.sleep_for(self._rng.choice((0, 0, 0, 0.6)) * self._rng.random())
+            await protocol.finish(self._rng.choice((0, 1)))

@@ -2,7 +2,8 @@
 
 - This process claims nothing while its command runs, so its own runs never overlap. It warns if a
   run passes the next scheduled time, and ends a run that exceeds ``--time-limit``.
-- A failed run is reported and not repeated. The schedule continues.
+- A failed run is recorded and not repeated. The schedule continues.
+- A run that a lock skips, or that a stop of this process ends, leaves the last outcome as it is.
 """
 
 from __future__ import annotations
@@ -13,22 +14,32 @@ import math
 import os
 from typing import TYPE_CHECKING
 
-from anchor.agent.runner.command import CommandError, describe_exit, exit_by_signal
-from anchor.agent.runner.supervisor import JOB, Stopped, Supervisor
+from anchor.agent.runner.command import CommandError, describe_exit, exit_by_signal, shell_exit_code
+from anchor.agent.runner.supervisor import CRON, Stopped, Supervisor
+from anchor.cli.commands.coordinate import skipped_runs
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
-from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_TIME, Option
+from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_SKIP_FILE, TICK_TIME, Option
 from anchor.cli.parse.subcommands import Subcommand, check_name
 from anchor.cli.terminal.errors import fail, print_error, print_line
 from anchor.cli.terminal.journald import INFO
-from anchor.cli.terminal.output import ERROR, USAGE
+from anchor.cli.terminal.output import ERROR, LOCKED, USAGE
+from anchor.client import internal
 from anchor.client.clock import clock
-from anchor.client.ticks.protocol import GRACE_SECONDS, LOGGER, REPEAT_WARNING_SECONDS
+from anchor.client.sync_io import run_sync
+from anchor.client.ticks.protocol import (
+    GRACE_SECONDS,
+    LOGGER,
+    MAX_UPDATE_SECONDS,
+    REPEAT_WARNING_SECONDS,
+)
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
+    from anchor.agent.runner.run import Run
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.client import Client, Tick, Ticks
+    from anchor.client import Client, Tick
+    from anchor.client.ticks.protocol import TickProtocol
 
 CRON_OPTIONS: tuple[Option, ...] = (
     Option("timezone", "ZONE", str, OWN,
@@ -40,13 +51,14 @@ CRON_OPTIONS: tuple[Option, ...] = (
            OWN, "terminate a run that takes longer, such as 10m (default: no limit)"),
 )  # fmt: skip
 
+_NOT_STARTED = 127  # as in a shell
 _POLL_SECONDS = 1.0  # as for the schedule, which follows the wall clock
 
 
 def run(client: Client, plan: RunSubcommand) -> int:
     """Run the command on its schedule until a signal arrives. Raises permanent client errors."""
     name, expression = plan.operands
-    supervisor = Supervisor(JOB, StderrReporter(f"cron {name}"))
+    supervisor = Supervisor(CRON, StderrReporter(f"cron {name}"))
     timezone, grace = plan.options.get("timezone"), plan.seconds("grace") or GRACE_SECONDS
     try:
         ticks = client.ticks(os.fsencode(name), cron=expression, timezone=timezone, grace=grace)
@@ -59,44 +71,72 @@ def run(client: Client, plan: RunSubcommand) -> int:
     logger.addHandler(_StandardErrorHandler())
     logger.setLevel(logging.INFO)
     logger.propagate = False
+    protocol = internal.tick_protocol(ticks)
+    protocol.has_heartbeats = True
     with contextlib.suppress(Stopped):
         while True:
             with supervisor.interruptible():
                 tick = next(ticks)
-            _run_command(supervisor, plan, tick, ticks)
+            run_sync(protocol.finish(*_run_command(supervisor, plan, tick, protocol)))
+    run_sync(protocol.flush())
     client.close()
     return exit_by_signal(supervisor.stop_signal)
 
 
-def _run_command(supervisor: Supervisor, plan: RunSubcommand, tick: Tick, ticks: Ticks) -> None:
+def _run_command(
+    supervisor: Supervisor, plan: RunSubcommand, tick: Tick, protocol: TickProtocol
+) -> tuple[int | None, str]:
+    """Return the exit code and the error. A run that was skipped or stopped has neither."""
     time = tick.time.isoformat()
     previous = "" if tick.previous is None else tick.previous.isoformat()
-    variables = {TICK_TIME: time.encode(), TICK_PREVIOUS: previous.encode()}
-    command = command_of(plan).with_variables(variables)
     subject = f"{plan.operands[0]}: the run for {time}"
     _log(logging.INFO, f"{subject} starts")
-    try:
-        running = supervisor.start(command)
-    except CommandError as error:
-        _log(logging.WARNING, f"{subject} could not start: {command.name}: {error.reason}")
-        return
+    with skipped_runs.marker() as marker:
+        variables = {TICK_TIME: time, TICK_PREVIOUS: previous, TICK_SKIP_FILE: marker}
+        command = command_of(plan).with_variables(
+            {name: os.fsencode(text) for name, text in variables.items()}
+        )
+        try:
+            running = supervisor.start(command)
+        except CommandError as error:
+            reason = f"could not start: {command.name}: {error.reason}"
+            _log(logging.WARNING, f"{subject} {reason}")
+            return _NOT_STARTED, reason
+        is_late = _await_run(running, plan, subject, protocol)
+        code = running.exit_code
+        if code == LOCKED and not is_late and skipped_runs.is_marked(marker):
+            _log(logging.INFO, f"{subject} was skipped, because its lock is held")
+            return None, ""
+    _log(logging.WARNING if code else logging.INFO, f"{subject} {describe_exit(code)}")
+    if is_late:
+        return shell_exit_code(code), "exceeded --time-limit"
+    if not code:
+        return 0, ""
+    if supervisor.was_stopped(running):
+        return None, ""
+    return shell_exit_code(code), describe_exit(code)
+
+
+def _await_run(running: Run, plan: RunSubcommand, subject: str, protocol: TickProtocol) -> bool:
+    """Send heartbeats until the run ends, and return whether it exceeded its time limit."""
     stop_at = clock() + (plan.seconds("time-limit") or math.inf)
-    warn_at, next_time = 0.0, ticks.next_time
+    warn_at, next_time, is_late = 0.0, protocol.next_time, False
     while not running.wait(min(_POLL_SECONDS, stop_at - clock())):
         if clock() >= stop_at:
             running.stop()
-            stop_at = math.inf
-            signals = f"SIGTERM, and SIGKILL after {command.grace_seconds:g}s"
+            stop_at, is_late = math.inf, True
+            signals = f"SIGTERM, and SIGKILL after {command_of(plan).grace_seconds:g}s"
             _log(logging.WARNING, f"{subject} exceeds --time-limit; sending {signals}")
-        elif ticks.next_time > next_time and clock() >= warn_at:
+        elif protocol.next_time > next_time and clock() >= warn_at:
             warn_at = clock() + REPEAT_WARNING_SECONDS
             _log(
                 logging.WARNING,
                 f"{subject} is still running past the next time, {next_time.isoformat()}; this "
                 "process starts no other run until it ends (see --time-limit)",
             )
-    code = running.exit_code
-    _log(logging.WARNING if code else logging.INFO, f"{subject} {describe_exit(code)}")
+        elif stop_at - clock() > MAX_UPDATE_SECONDS:
+            run_sync(protocol.heartbeat())
+    return is_late
 
 
 class _StandardErrorHandler(logging.Handler):
@@ -118,10 +158,10 @@ SUBCOMMANDS = {
         "Start it on several hosts: each scheduled time goes to at most one of the processes that "
         "use NAME. SCHEDULE is a cron expression in quotes, for example '*/5 * * * *', "
         "@daily, or an interval such as '@every 90s'. ANCHOR_TICK_TIME gives the command its "
-        "scheduled time. A failed run is reported and not repeated. Of the times that were "
+        "scheduled time. A failed run is not repeated, and jobs shows it. Of the times that were "
         "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
         "is stopped.",
-        examples=("anchor.pyz cron cleanup '*/5 * * * *' -- ./cleanup.sh",), page="locks",
+        examples=("anchor.pyz cron jobs/cleanup '*/5 * * * *' -- ./cleanup.sh",), page="locks",
         options=CRON_OPTIONS, check=check_name, uses_sessions=True,
         extra_operands_hint="Quote the schedule, as in '*/5 * * * *', so that the shell leaves it "
         "alone.",

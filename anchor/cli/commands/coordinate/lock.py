@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from anchor.agent.runner.command import CommandError, shell_exit_code
 from anchor.agent.runner.supervisor import HOLDER, Stopped, Supervisor
+from anchor.cli.commands.coordinate import skipped_runs
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
@@ -60,8 +61,11 @@ def run(client: Client, plan: RunSubcommand) -> int:
     try:
         command_of(plan).require_program()
         return holder.run_once() if plan.subcommand == "lock" else holder.run_while_leader()
-    except (CommandError, Locked) as error:
-        return fail(reporter.subject, str(error), LOCKED if isinstance(error, Locked) else ERROR)
+    except CommandError as error:
+        return fail(reporter.subject, str(error), ERROR)
+    except Locked as error:
+        skipped_runs.mark()
+        return fail(reporter.subject, str(error), LOCKED)
     except Stopped:
         return shell_exit_code(-holder.supervisor.stop_signal)
 

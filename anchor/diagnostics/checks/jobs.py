@@ -1,0 +1,39 @@
+"""Checks that no job below ``jobs/`` has failed, is overdue or is lost."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.conventions.jobs import FAILED
+from anchor.conventions.text import printable
+from anchor.diagnostics.deployments import client_command
+from anchor.diagnostics.findings import Finding, Fix, Result, passed
+
+if TYPE_CHECKING:
+    from anchor.diagnostics.findings import Cluster
+
+_SHOWN_CHARACTERS = 200
+
+
+def check_jobs(cluster: Cluster) -> list[Finding]:
+    """Name each job that has a problem.
+
+    Unchecked keys are no warning, because monitoring tokens from 0.11.0 cannot read ``jobs/``, and
+    that prefix may also hold an application's large queue.
+    """
+    search = cluster.local["jobs"]
+    findings = []
+    for each in search.get("problems", ()):
+        name, problem = (printable(each[field], _SHOWN_CHARACTERS) for field in ("name", "problem"))
+        state = "has failed" if each["state"] == FAILED else f"is {each['state']}"
+        command = client_command(cluster, "jobs", each["name"])
+        fix = Fix("A successful run clears this, as does deleting NAME.ticks. See the job", command)
+        findings.append(Finding(Result.WARN, f"the job '{name}' {state}: {problem}", fix=fix))
+    gap = ""
+    if search.get("denied"):
+        gap = ", but you may not read all of that prefix"
+    elif search.get("is_truncated"):
+        gap = ", but that prefix has too many keys to check all"
+    elif not search.get("is_current"):
+        gap = ", but the node is too busy to check now"
+    return findings or passed(f"found no failed, overdue or lost job below jobs/{gap}")
