@@ -73,6 +73,10 @@ def test_each_request_on_a_connection_is_a_use(
     with server.client() as first, server.client() as second:
         second.sock.close()
         second.sock = socket.create_connection(first.sock.getpeername(), 60, ("127.0.0.2", 0))
+        for client in (first, second):
+            assert status_as(client, "ann", "GET /") == 200
+        # After a change of access, the fast parser's own token identifies the cached caller.
+        assert status_as(first, "root", "POST /users/ann/tokens") == 201
         for client in (first, second) * 3:
             assert status_as(client, "ann", request_line, body) in {200, 404}
             assert usage_of(server, "ann")["address"] == client.sock.getsockname()[0]
