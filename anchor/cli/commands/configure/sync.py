@@ -178,9 +178,7 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
         if kind in VARIABLE_FORMATS and keys.keys:
             keys = keys.settings
             if not (keys.keys or _renders_without_keys(plan)):
-                raise NoKeysError(
-                    "there are only locks and jobs; --allow-empty writes no variables"
-                )
+                raise NoKeysError("all keys are of locks or jobs; --allow-empty accepts that")
         if may_hint and (hint := typed_hint(kind, keys)):
             may_hint = False
             reporter.warning(hint)
