@@ -44,7 +44,7 @@ from anchor.formats.syntax.checker import review_edit
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Collection, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
@@ -115,7 +115,7 @@ def edit_for_dashboard(
 
 @contextlib.contextmanager
 def _edited(
-    editor: str, key: bytes, stored: bytes, initial: bytes, recipients: Sequence[str] = ()
+    editor: str, key: bytes, stored: bytes, initial: bytes, recipients: Collection[str] = ()
 ) -> Iterator[bytes | None]:
     """Let the user edit ``initial``. Yield the value to save, or None if it is the stored one.
 
@@ -145,7 +145,7 @@ def _edited(
             print_error(f"edit {os.fsdecode(key)}: your text is kept in {file}")
 
 
-def _keep_encrypted(key: bytes, file: Path, initial: bytes, recipients: Sequence[str]) -> None:
+def _keep_encrypted(key: bytes, file: Path, initial: bytes, recipients: Collection[str]) -> None:
     """Replace the file, and whatever the editor has left beside it, with the encrypted text."""
     from anchor.client.encryption import encrypt  # noqa: PLC0415 - rarely needed
 
