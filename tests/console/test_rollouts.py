@@ -134,6 +134,7 @@ def test_the_history_hides_the_records_of_a_rollout_but_no_similar_keys(
         "quiet/inventory/hosts/db:5432",
         f"quiet/jobs/attempts/{some_id}",
         f"quiet/game/turn/{some_id}",
+        "quiet/game.ticks",
         f"{name}/hosts/README",
         f"{name}/attempts/limit",
     ]
@@ -147,15 +148,18 @@ def test_the_history_hides_the_records_of_a_rollout_but_no_similar_keys(
     for host in hosts:
         host.terminate()
         host.wait()
+    with client.ticks("quiet/nightly", every=1) as ticks:
+        next(ticks)
+    client.delete("quiet/nightly.ticks")
     client.put("quiet/last", "")
     keys = ["quiet/last", "quiet/app/mode", "quiet/app/mode", *reversed(similar)]
     page = tabs.open(node, "history?prefix=quiet/")
     for each in (live, page):
         expect(each.locator(".history-key .truncate")).to_have_text(keys)
 
-    page.get_by_label("Show rollout records").check()
+    page.get_by_label("Show rollouts and jobs").check()
     page.reload()
-    expect(page.get_by_label("Show rollout records")).to_be_checked()
+    expect(page.get_by_label("Show rollouts and jobs")).to_be_checked()
     for part in ("turn", "attempts", "proven"):
         record = re.compile(f"{name}/{part}/[0-9a-f]{{16}}")
         expect(page.locator(".history-key").filter(has_text=record).first).to_be_visible()
@@ -168,7 +172,7 @@ def test_the_history_is_paged_across_many_hidden_records(tabs, cluster, client):
     put_all(node, (f"noisy/fleet/attempts/{number:016x}" for number in range(10_000)))
     page = tabs.open(node, "history?prefix=noisy/")
     keys = page.locator(".history-key .truncate")
-    expect(page.get_by_text("The records of rollouts are hidden.")).to_be_visible()
+    expect(page.get_by_text("The records of rollouts and jobs are hidden.")).to_be_visible()
     press(page, "Search older changes")
     expect(keys).to_have_text([f"noisy/{number:03}" for number in range(100, 0, -1)])
     press(page, "Older changes")

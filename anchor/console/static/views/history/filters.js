@@ -16,7 +16,7 @@ const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/
  * @property {string} text To be found in the author or the message.
  * @property {string} type
  * @property {boolean} hidesExpiring Whether keys with a TTL or lease are left out.
- * @property {boolean} hidesRollouts Whether the records of rollouts are left out.
+ * @property {boolean} hidesRollouts Whether the records of rollouts and jobs are left out.
  * @property {string|null} until A point in history.
  */
 
@@ -50,7 +50,7 @@ export function filterBar(onChange) {
   const search = searchInput("Key prefix", { oninput });
   const toggle = checkbox("Exact key", { onchange: report });
   const hiding = checkbox("Hide expiring keys", { onchange: report });
-  const records = checkbox("Show rollout records", { onchange: report });
+  const records = checkbox("Show rollouts and jobs", { onchange: report });
   const [name, exact, hide] = [search, toggle, hiding].map((each) => each.querySelector("input"));
   const text = labelled("Author or message", { oninput });
   const until = labelled("Until", {
