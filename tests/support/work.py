@@ -9,7 +9,7 @@ def executed_lines(function, *arguments):
 
     def trace(frame, event, _argument):
         nonlocal lines
-        lines += event == "line" and frame.f_globals["__name__"].startswith("anchor.")
+        lines += event == "line" and frame.f_globals.get("__name__", "").startswith("anchor.")
         return trace
 
     previous = sys.gettrace()

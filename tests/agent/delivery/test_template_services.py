@@ -10,6 +10,7 @@ from anchor.agent.delivery.source import Input
 from anchor.agent.delivery.target import DeliveryError, NoKeysError
 from anchor.agent.delivery.templates.template import Template
 from anchor.cli.terminal.errors import warn_of_skipped
+from tests.support.work import executed_lines
 
 ALL = "{% for each in instances %}{{ each.service }}={{ each.address }} {% endfor %}"
 WEB = "{{ services.web | map(attribute='address') | join(' ') }}"
@@ -188,6 +189,38 @@ def test_metadata_that_no_instance_has_is_an_error_of_the_template(rendered):
     assert rendered(source, {b"s/": keys}) == "z"
     source = "{% for each in services.db %}{{ each.meta.zone }}{% endfor %}" + WEB
     assert rendered(source, {b"s/": keys}) == "a:80"
+
+
+@pytest.mark.parametrize(
+    ("source", "bad"),
+    [
+        ("{% for each in instances %}{{ each.meta.w }}{% endfor %}", {}),
+        ("{{ services.s0 | sort(attribute='meta.w') | length }}", {}),
+        ("{{ services.s1[0].host }}{{ services.s0 | map(attribute='meta.w') | join }}", {"w": ";"}),
+        ("{% for each in services.s0 + services.s1 %}{{ each.meta.w | int }}{% endfor %}",
+         {"w": "high"}),
+    ],
+)  # fmt: skip
+def test_skipping_many_instances_takes_linear_work(rendered, source, bad):
+    def work(count):
+        keys = {
+            b"s%d/%d" % (n % 2, n): at("a", meta=bad if n % 3 else {"w": "1"}) for n in range(count)
+        }
+        return executed_lines(rendered, source, {b"s/": keys})
+
+    assert work(360) < 5 * work(90)
+
+
+def test_among_many_faulty_instances_those_stay_whose_metadata_is_not_needed(rendered):
+    source = (
+        "{% for each in services.web %}{{ each.host }}"
+        "{% if each.port == 443 %}{{ each.meta.sni }}{% endif %}{% endfor %}"
+        "{{ services.db[1].host }}{{ services.db[0].meta.zone }}"
+    )
+    kinds = at("a", port=443), at("b"), at("c", port=443, meta={"sni": "!"})
+    keys = {b"web/%02d" % n: kinds[n % 3] for n in range(60)}
+    keys |= {b"db/1": at("d", meta={"zone": "z"}), b"db/2": at("e")}
+    assert rendered(source, {b"s/": keys}) == "bc!" * 20 + "ez"
 
 
 def test_a_member_that_no_instance_has_is_an_error_of_the_template(rendered):

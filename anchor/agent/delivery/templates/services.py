@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import cached_property
@@ -13,9 +13,11 @@ from anchor.agent.delivery.templates.metadata import Metadata, MetadataError, Or
 from anchor.conventions import instances
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from anchor.agent.delivery.source import Input
+
+_FAILURES_BEFORE_TRIALS = 10
 
 
 class Services(Mapping[str, list[dict[str, Any]]]):
@@ -30,15 +32,46 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         self.uncovered: set[str] = set()  # the names looked up that no prefix can have
         self._input = keys
         self._parsed: dict[str, list[dict[str, Any]]] = {}
+        self._trial: dict[str, list[dict[str, Any]]] = {}  # one service with one instance
 
-    def skip(self, error: MetadataError) -> bool:
+    def without_faulty(self, render: Callable[[], str]) -> str:
+        """Render, and leave out the instances whose metadata makes that fail.
+
+        Each failure reveals only one instance. So that many of them do not take quadratic time,
+        a name that keeps failing is tried on each instance alone.
+        """
+        failures: Counter[str] = Counter()
+        while True:
+            try:
+                return render()
+            except MetadataError as error:
+                if not self._skip(error):
+                    raise
+                failures[error.name] += 1
+                needs_trials = failures[error.name] % _FAILURES_BEFORE_TRIALS == 0
+                for service, found in list(self._parsed.items()):
+                    for instance in found if needs_trials else ():
+                        self._try_alone(render, service, instance, error.name)
+                    found[:] = (each for each in found if each["meta"].key not in self.skipped)
+
+    def _try_alone(
+        self, render: Callable[[], str], service: str, instance: dict[str, Any], name: str
+    ) -> None:
+        self._trial = {service: [instance, instance]}  # Sorting compares only if there are two.
+        with suppress(Exception):  # The template may need more instances.
+            try:
+                render()
+            except MetadataError as error:
+                if (error.key, error.name) == (instance["meta"].key, name):
+                    self._skip(error)
+        self._trial = {}
+
+    def _skip(self, error: MetadataError) -> bool:
         """Leave an instance out, unless none has that metadata: the template may misspell it."""
         is_known = any(error.member in text for text in self._metadata.get(error.name, ()))
         if not is_known or error.key in self.skipped:
             return False
         self.skipped[error.key] = str(error)
-        for found in self._parsed.values():
-            found[:] = (each for each in found if each["meta"].key != error.key)
         return True
 
     @cached_property
@@ -98,13 +131,13 @@ class Services(Mapping[str, list[dict[str, Any]]]):
                     meta |= {n: Origin(key, n).mark(text) for n, text in instance.meta.items()}
                     found.append(instance.fields() | {"meta": meta})
             self._parsed[name] = found
-        return self._parsed[name]
+        return self._trial.get(name, self._parsed[name][:1]) if self._trial else self._parsed[name]
 
     def __contains__(self, name: object) -> bool:
         return bool(self._instances_of(str(name)))
 
     def __iter__(self) -> Iterator[str]:
-        return iter([name for name in sorted(self._values) if self[name]])  # ``skip`` needs all
+        return iter([name for name in sorted(self._trial or self._values) if self[name]])
 
     def __len__(self) -> int:
         return sum(1 for _ in self)

@@ -148,14 +148,8 @@ class Template:
         try:
             code = environment.compile(source, self.path.name, str(self.path))
             template = jinja2.Template.from_code(environment, code, environment.make_globals(None))
-            while True:
-                try:
-                    return template.render(
-                        keys=keys, services=services, instances=services
-                    ).encode()
-                except MetadataError as error:
-                    if not services.skip(error):
-                        raise
+            render = partial(template.render, keys=keys, services=services, instances=services)
+            return services.without_faulty(render).encode()
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
             raise DeliveryError(describe(error, self.path, literals)) from None
 
