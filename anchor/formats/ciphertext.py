@@ -31,15 +31,15 @@ class Occurrence(NamedTuple):
 
 def find_values(content: bytes) -> Iterator[Occurrence]:
     """Yield the encrypted values of a file. Raises UnicodeError for damaged UTF-16."""
-    text = content.decode(_encoding(content))
-    return (_occurrence(match) for match in _VALUE.finditer(text))
+    return _occurrences(content.decode(_encoding(content)))
 
 
 def replace_values(content: bytes, convert: Callable[[Occurrence], bytes]) -> bytes:
     """Return the file with each encrypted value converted. Raises UnicodeError likewise."""
     encoding = _encoding(content)
     text = content.decode(encoding)
-    text = _VALUE.sub(lambda match: convert(_occurrence(match)).decode("latin-1"), text)
+    occurrences = _occurrences(text)
+    text = _VALUE.sub(lambda _: convert(next(occurrences)).decode("latin-1"), text)
     return text.encode(encoding)
 
 
@@ -52,9 +52,13 @@ def _encoding(content: bytes) -> str:
     return "latin-1"
 
 
-def _occurrence(match: re.Match[str]) -> Occurrence:
-    word = _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)) if escape[1] else "", match[0])
-    return Occurrence(word.encode(), match.string.count("\n", 0, match.start()) + 1)
+def _occurrences(text: str) -> Iterator[Occurrence]:
+    line, position = 1, 0
+    for match in _VALUE.finditer(text):
+        line += text.count("\n", position, match.start())
+        position = match.end()
+        word = _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)) if escape[1] else "", match[0])
+        yield Occurrence(word.encode(), line)
 
 
 class Tool(NamedTuple):

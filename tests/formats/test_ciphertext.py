@@ -46,3 +46,9 @@ def test_other_tools_are_recognized(content, command):
 @pytest.mark.parametrize("content", [b"encrypted:Bucket", b"ENC(abc)", b"grep '$ANSIBLE_VAULT;1.'"])
 def test_similar_text_is_no_ciphertext(content):
     assert other_tool(content) is None
+
+
+def test_each_value_knows_its_line():
+    content = f"{OLD} {OLD}\n\n{OLD}\n{OLD}".encode()
+    assert [each.line for each in find_values(content)] == [1, 1, 3, 4]
+    assert replace_values(content, lambda each: b"%d" % each.line) == b"1 1\n\n3\n4"
