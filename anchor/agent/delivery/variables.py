@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import fnmatch
 import os
+import re
 import sys
-from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.target import DeliveryError
@@ -41,6 +42,7 @@ _PROTECTED = """
     OPENSSL_CONF* OPENSSL_ENGINES OPENSSL_MODULES KRB5_CONFIG SASL_PATH ODBCINI ODBCSYSINI
     GTK_MODULES GTK_PATH GIO_*MODULE* QT_*PLUGIN_PATH GST_PLUGIN_* LIBGL_DRIVERS_PATH
 """.split()  # noqa: SIM905 - a list would take twice the lines
+_PROTECTED_NAME = re.compile("|".join(map(fnmatch.translate, _PROTECTED)))
 
 # Common names that those patterns match, but that select no code. LD_ is also LaunchDarkly's
 # prefix. PYTHONWARNINGS and PYTHONBREAKPOINT do not belong here, because they import modules.
@@ -75,17 +77,17 @@ def _checked_variables(
         raise DeliveryError(str(error)) from None
     sources = {name: keys.key_of(relative) for name, relative in names.items()}
     variables = {name: keys.keys[relative] for name, relative in names.items()}
+    _check_sizes(variables, sources, command)
     for name in variables:
         if name not in allowed and _is_protected(name):
             reason = f"sets {name}, which chooses the code that runs; --allow {name} permits that"
             raise _error(sources[name], reason)
-    _check_sizes(variables, sources, command)
     return variables
 
 
 def _is_protected(name: str) -> bool:
     name = name.upper()  # Some programs ignore the case, as npm does in npm_config_script_shell.
-    return name not in _HARMLESS and any(fnmatchcase(name, each) for each in _PROTECTED)
+    return name not in _HARMLESS and _PROTECTED_NAME.match(name) is not None
 
 
 def _check_sizes(
