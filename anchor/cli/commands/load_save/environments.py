@@ -14,7 +14,7 @@ import sys
 import tempfile
 from dataclasses import replace
 from functools import cache, partial
-from itertools import chain
+from itertools import accumulate, chain
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -156,7 +156,8 @@ class _Selection:
 
     def _takes(self, entry: Entry) -> bool:
         name = entry.key.removeprefix(self._source)
-        matches = {each for each in self._directories if name.startswith(each)}
+        directories = accumulate((part + b"/" for part in name.split(b"/")[:-1]), initial=b"")
+        matches = self._directories.intersection(directories)
         matches |= {name} & self._names
         if not matches:
             return False
