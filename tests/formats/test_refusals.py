@@ -152,3 +152,14 @@ def test_no_error_quotes_a_value(kind):
 def test_no_error_quotes_a_value_without_libyaml(monkeypatch):
     monkeypatch.delattr("yaml.CBaseLoader", raising=False)
     test_no_error_quotes_a_value("yaml")
+
+
+@pytest.mark.parametrize("position", [2000, 4096], ids=["of a line", "of the file"])
+def test_a_space_where_the_examined_part_ends_is_not_trailing(position):
+    check(b"A=".ljust(position - 1, b"x") + b" y\n", is_strict=True)
+
+
+@pytest.mark.parametrize("content", [b"A=x ", b"A=x \r\n", b"A=" + b"x" * 3000 + b" \n"], ids=len)
+def test_a_trailing_space_makes_the_format_ambiguous(content):
+    with pytest.raises(ImportFormatError, match=r"line 1: .* trailing spaces"):
+        check(content, is_strict=True)

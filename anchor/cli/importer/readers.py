@@ -100,6 +100,7 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     ``is_strict``.
     """
     head = file.read(max(size, _MIN_HEAD_BYTES))
+    is_cut = len(head) >= max(size, _MIN_HEAD_BYTES)
     if is_bbolt(head):
         return _read_snapshot(file, size, progress)
     reject_binary(head)
@@ -109,6 +110,7 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     )
     head, chunks = _without_json_extensions(head, chunks, size, name, kind)
     text, findings = head.decode(errors="replace"), Findings()
+    text = text.rstrip(" \t\r") if is_cut else text  # The last line may continue.
     lines = [line[:_EXAMINED_CHARACTERS] for line in text.split("\n")]
     is_named = bool(kind)
     kind = kind or _detect(text, lines, name, flatten=flatten, is_strict=is_strict or flatten)
@@ -199,7 +201,7 @@ def _detect(text: str, lines: list[str], name: str, *, flatten: bool, is_strict:
         return "csv"
     if is_env or not first:
         if is_strict and "env" not in PurePath(name).name.lower():
-            _check_env_is_unambiguous(lines)
+            _check_env_is_unambiguous(text.split("\n"))
         return "env"
     raise format_error(first, number)
 
