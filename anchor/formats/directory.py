@@ -12,9 +12,10 @@ from __future__ import annotations
 import os
 import stat
 import tempfile
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.text import printable
 from anchor.formats.text import Findings, ImportFormatError, binary_line
@@ -28,12 +29,19 @@ if TYPE_CHECKING:
 _DATA = "..data"
 _MAX_ATTEMPTS = 5
 _MAX_FILE_NAME_BYTES = 255
+_MAX_PATHS_TO_LINK = 100  # Chains of links multiply the paths, to millions in a pnpm workspace.
 _MEMORY_BYTES = 16 << 20
+
+
+class _Walk(NamedTuple):
+    root: Path
+    followed: Counter[Path] | None
+    """How often each link to a directory was followed, or None if such links are ignored."""
 
 
 def convert_directory(root: Path, findings: Findings) -> Iterator[bytes]:
     """Yield one line for each file, with its exact bytes. Raises ImportFormatError or OSError."""
-    for line in convert_small_files(root, findings):
+    for line in convert_small_files(root, findings, follows_links=True):
         if findings.large_files:
             break
         yield line
@@ -43,30 +51,34 @@ def convert_directory(root: Path, findings: Findings) -> Iterator[bytes]:
         )
 
 
-def convert_small_files(root: Path, findings: Findings) -> Iterator[bytes]:
-    """Like ``convert_directory``, but only record the files that are too large for a value."""
+def convert_small_files(root: Path, findings: Findings, *, follows_links: bool) -> Iterator[bytes]:
+    """Like ``convert_directory``, but only record the files that are too large for a value.
+
+    Without ``follows_links``, each directory is read once, under its real name.
+    """
+    walk = _Walk(root, Counter() if follows_links else None)
 
     def read(real: Path, found: Findings) -> Iterator[bytes]:
-        return _directory(root, Path(), (real,), found)
+        return _directory(walk, Path(), (real,), found)
 
     is_in_volume = any(part.startswith("..") for part in _real(root).parts)
     yield from _one_version(root, read, findings) if is_in_volume else read(_real(root), findings)
 
 
 def _directory(
-    root: Path, name: Path, ancestors: tuple[Path, ...], findings: Findings
+    walk: _Walk, name: Path, ancestors: tuple[Path, ...], findings: Findings
 ) -> Iterator[bytes]:
-    """Convert ``root / name``. ``ancestors`` are the real paths from the root to it."""
+    """Convert ``walk.root / name``. ``ancestors`` are the real paths from the root to it."""
     directory = ancestors[-1]
 
     def read(version: Path, found: Findings) -> Iterator[bytes]:
-        return _entries(root, name, _volume_entries(directory, version), ancestors, found)
+        return _entries(walk, name, _volume_entries(directory, version), ancestors, found)
 
     data = directory / _DATA
     is_copy = data.is_dir() and any(directory.glob("..[0-9]*_*"))  # as by cp -rL
     if (data.is_symlink() or is_copy) and _real(data).parent == directory:
         return _one_version(data, read, findings)
-    return _entries(root, name, directory.iterdir(), ancestors, findings)
+    return _entries(walk, name, directory.iterdir(), ancestors, findings)
 
 
 def _volume_entries(directory: Path, version: Path) -> Iterable[Path]:
@@ -106,7 +118,7 @@ def _one_version(
 
 
 def _entries(
-    root: Path, parent: Path, paths: Iterable[Path], ancestors: tuple[Path, ...], findings: Findings
+    walk: _Walk, parent: Path, paths: Iterable[Path], ancestors: tuple[Path, ...], found: Findings
 ) -> Iterator[bytes]:
     for path in sorted(paths, key=lambda each: each.name):
         if path.name == ".git":
@@ -117,19 +129,33 @@ def _entries(
         elif real in ancestors:
             reason = "it is a link to a directory that contains it"
         elif path.is_dir():
-            yield from _directory(root, name, (*ancestors, real), findings)
+            if not path.is_symlink() or _follows(walk, path):
+                yield from _directory(walk, name, (*ancestors, real), found)
         elif path.is_file():
             with path.open("rb") as file:
                 value = file.read(MAX_VALUE_BYTES_LIMIT + 1)
             if len(value) > MAX_VALUE_BYTES_LIMIT:
-                findings.large_files.append(root / name)
+                found.large_files.append(walk.root / name)
             else:
                 yield binary_line(os.fsencode(name), value)
         else:
             reason = "it is not a regular file"
         if reason:
-            findings.skipped_paths.add(os.fsencode(name))
-            findings.warn(f"{printable(str(root / name), 200)} was skipped: {reason}")
+            found.skipped_paths.add(os.fsencode(name))
+            found.warn(f"{printable(str(walk.root / name), 200)} was skipped: {reason}")
+
+
+def _follows(walk: _Walk, link: Path) -> bool:
+    """Return whether to follow a link to a directory, and count it. Raises ImportFormatError."""
+    if walk.followed is None:
+        return False
+    walk.followed[link] += 1
+    if walk.followed[link] > _MAX_PATHS_TO_LINK:
+        raise ImportFormatError(
+            f"more than {_MAX_PATHS_TO_LINK} paths lead through the link {link}, and each would "
+            "repeat its files as keys; import only the subdirectory that has the settings"
+        )
+    return True
 
 
 def _real(path: Path) -> Path:

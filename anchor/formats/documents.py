@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.conventions.text import printable
 from anchor.formats.keys import USE_RAW
+from anchor.formats.patterns import repeated
 from anchor.formats.profiles import CONDITION, Document, choose, override
 from anchor.formats.syntax.toml import parse_toml
 from anchor.formats.syntax.yaml_errors import explain
@@ -196,11 +197,11 @@ def _mapping(pairs: Iterable[tuple[Tree, Tree]]) -> dict[str, Tree]:
 
 
 # Each pattern skips strings, which may lack their end so that no text is scanned twice.
-_JSON_STRING = rb'"(?:[^"\\\n]+|\\.)*"?'
-_JSON_COMMENT = re.compile(
-    rb'((?:[^"/]+|%b|/(?![/*]))*)(?:(//.*|/\*[\s\S]*?\*/)|[\s\S]*)' % _JSON_STRING
-)
-_JSON_COMMA = re.compile(rb'((?:[^",]+|%b|,(?!\s*[\]}]))*)(,)?' % _JSON_STRING)
+_JSON_STRING = '"' + repeated(r'[^"\\\n]+|\\.') + '"?'
+_BEFORE_COMMENT = repeated(rf'[^"/]+|{_JSON_STRING}|/(?![/*])')
+_BEFORE_COMMA = repeated(rf'[^",]+|{_JSON_STRING}|,(?!\s*[\]}}])')
+_JSON_COMMENT = re.compile(rf"({_BEFORE_COMMENT})(?:(//.*|/\*[\s\S]*?\*/)|[\s\S]*)".encode())
+_JSON_COMMA = re.compile(f"({_BEFORE_COMMA})(,)?".encode())
 
 
 def as_plain_json(content: bytes) -> bytes:

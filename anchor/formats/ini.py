@@ -33,12 +33,12 @@ _NOT_ENV = r"""^[\w.-]++(\r?$|\[\]| *+=[^;"'\n]*+;[ \t]++[^=\n]++$)|^;.*;"""
 _NOT_TOML = r"^[ \t]*+(;|[\w .-]++(:|=[ \t]*+(?!true|false|inf\b|nan\b)[a-zA-Z/\r\n]))"
 _TOML = r""""{3}|'{3}|^\[\[|= *[\[{]"""  # triple quotes, "[[a]]", "a = [1]"
 _NOT_PHP = r"""[^"';]*+(?<=\w)('\w|;\w++=)"""  # "O'Brien", "host=a;port=1"
-_QUOTED = r'"(?>(?:[^"\\]|\\.)*)"'
+_QUOTED = r'"(?>(?:[^"\\]++|\\.)*)"'
 # For PHP, \" at the end of a line closes the string, as in "C:\temp\".
-_PHP_PART = re.compile(r""""(?>(?:[^"\\]|\\(?="\n)|\\.)*)"|'[^']*+'|[^"';\n]++""", re.DOTALL)
-_GIT_PART = re.compile(rf'{_QUOTED}|(?>(?:[^"\\;#\n]|\\.)+)', re.DOTALL)
+_PHP_PART = re.compile(r""""(?>(?:[^"\\]++|\\(?="\n)|\\.)*)"|'[^']*+'|[^"';\n]++""", re.DOTALL)
+_GIT_PART = re.compile(rf'{_QUOTED}|(?>(?:[^"\\;#\n]++|\\.)+)', re.DOTALL)
 _MYSQL_GROUP = r"\[(client|mysql|maria|galera)"
-_MYSQL_VALUE = re.compile(rf"""(?>(?:{_QUOTED}|'(?>(?:[^'\\]|\\.)*)'|["'].*|[^#"']++)*)""")
+_MYSQL_VALUE = re.compile(rf"""(?>(?:{_QUOTED}|'(?>(?:[^'\\]++|\\.)*)'|["'].*|[^#"']++)*)""")
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "s": " ", "\n": ""}
 
 

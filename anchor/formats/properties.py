@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.formats.patterns import repeated
 from anchor.formats.profiles import CONDITION, Document, choose, override
 from anchor.formats.text import ImportFormatError, json_line
 
@@ -14,7 +15,8 @@ if TYPE_CHECKING:
     from anchor.formats.keys import Keys
 
 _BLANKS = " \t\f"
-_ENTRY = re.compile(r"((?:[^\\:= \t\f]|\\.)*)[ \t\f]*[:=]?[ \t\f]*(.*)", re.DOTALL)
+_NAME = repeated(r"[^\\:= \t\f]+|\\.")
+_ENTRY = re.compile(rf"({_NAME})[ \t\f]*[:=]?[ \t\f]*(.*)", re.DOTALL)
 _ESCAPE = re.compile(r"\\(u[0-9A-Fa-f]{4}|.)", re.DOTALL)
 _CONTROLS = {"t": "\t", "n": "\n", "f": "\f", "r": "\r"}
 _CONTROL_ESCAPES = {"\t": r"\t", "\n": r"\n", "\f": r"\f", "\r": r"\r"}

@@ -1,11 +1,13 @@
 """Configuration files as people save them: properties, JSON, YAML, TOML, INI and directories."""
 
 import os
+import tracemalloc
 
 import pytest
 
 from anchor.cli.importer.readers import read_directory
-from anchor.formats.text import ImportFormatError
+from anchor.formats.directory import convert_small_files
+from anchor.formats.text import Findings, ImportFormatError
 from tests.formats.samples import keys_of, parse_lines
 
 PROPERTIES = r"""! Written by hand
@@ -222,3 +224,53 @@ def test_a_directory_gives_its_files_without_git_or_links_out_of_it(tmp_path):
         (".env", "db/host", "same"), "x\r\n"
     )
     assert any("link out of the directory" in each for each in source.findings.warnings)
+
+
+def workspace(root, packages):
+    """Link each package to all later ones, so that the number of paths doubles with each."""
+    for number in range(packages):
+        (root / f"p{number}").mkdir()
+        (root / f"p{number}/file").write_text("x")
+        for later in range(number + 1, packages):
+            (root / f"p{number}/to{later}").symlink_to(f"../p{later}")
+
+
+def test_links_that_multiply_the_paths_are_refused(tmp_path):
+    workspace(tmp_path, 12)
+    with pytest.raises(ImportFormatError, match=r"100 paths lead through the link .*/to11,"):
+        list(read_directory(tmp_path, 1 << 20).chunks)
+
+
+def test_without_links_each_directory_is_read_once(tmp_path):
+    workspace(tmp_path, 12)
+    lines = convert_small_files(tmp_path, Findings(), follows_links=False)
+    assert set(parse_lines(b"".join(lines))) == {f"p{number}/file" for number in range(12)}
+
+
+def test_any_number_of_links_may_share_a_directory(tmp_path):
+    workspace(tmp_path, 1)
+    for number in range(150):
+        (tmp_path / f"host{number}").symlink_to("p0")
+    assert len(parse_lines(b"".join(read_directory(tmp_path, 1 << 20).chunks))) == 151
+
+
+@pytest.mark.parametrize(
+    ("kind", "start", "part", "end"),
+    [
+        ("json", '{"url": "http://a", "list": [', '"item",', '""]}'),
+        ("json", '{"a": "', r"ab\n", '",} // note'),
+        ("properties", "", "name", ""),
+        ("ini-php", '[a]\nb="', "text", '"'),
+        ("ini-git", "[a]\nb=", "text", ""),
+        ("ini-mysql", "[a]\nb='", "text", "'"),
+    ],
+)
+def test_a_long_line_needs_memory_for_only_a_few_copies(kind, start, part, end):
+    text = start + part * 50_000 + end
+    tracemalloc.start()
+    try:
+        assert keys_of("file", text, kind=kind, flatten=True)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 30 * len(text)

@@ -138,7 +138,7 @@ def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
         yield root, root.read_bytes()
         return
     findings, seen = Findings(), set()
-    small = puts(convert_small_files(root, findings))
+    small = puts(convert_small_files(root, findings, follows_links=False))
     files = ((root / os.fsdecode(name), content) for name, content in small)
     large = _mapped(findings.large_files)  # Reading the small files fills this list.
     for path, content in chain(files, large):
