@@ -2,10 +2,17 @@
 
 There is no standard for these files. A value is rejected if shells and the dotenv libraries would
 give it different meanings, unless ``--format`` says whether to expand it or to keep its text.
+
+A value is written so that sh, systemd, python-dotenv, npm's dotenv and Node all read it exactly,
+if any quoting achieves that. No escape has the same meaning for all five, so such a value stands
+unchanged between its quotes. For any other value, ``write_env`` quotes for sh and systemd, and
+``write_dotenv`` fails.
 """
 
 from __future__ import annotations
 
+import codecs
+import io
 import os
 import re
 from typing import TYPE_CHECKING
@@ -19,7 +26,7 @@ from anchor.formats.text import (
     decode_line,
     json_line,
     sections_error,
-    split_lines,
+    split_blocks,
 )
 
 if TYPE_CHECKING:
@@ -47,6 +54,16 @@ _EXPANSION = re.compile(
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t"} | {each: each for each in '"\\`'}
 _MAX_EXPANDED_CHARACTERS = 64 << 20
 
+_MISREAD_IN_SINGLE_QUOTES = re.compile(r"\\(\\|\Z)")  # by python-dotenv
+_MISREAD_IN_DOUBLE_QUOTES = re.compile(
+    r"""["`] | \\([\\'$\nabfnrtv]|\Z) | \$[\w{(\[@*#?$!-]""", re.ASCII | re.VERBOSE
+)
+_NONCHARACTERS = frozenset(  # With one of these, systemd rejects the whole file.
+    chr(code)
+    for codes in (range(0xFDD0, 0xFDF0), *(range(n, 0x110000, 0x10000) for n in (0xFFFE, 0xFFFF)))
+    for code in codes
+)
+
 ENV_FORMATS = ("env", "env-expand", "env-literal")
 
 
@@ -60,8 +77,9 @@ def convert_env(chunks: Iterable[bytes], file_name: str, dialect: str) -> Iterat
     has_comments = suffix not in {".ini", ".cfg"}
     kind = _OTHER_KINDS.get(suffix, ".env file")
     expander = _Expander()
-    lines = enumerate(split_lines(chunks), 1)
-    for number, line in lines:
+    lines = enumerate((line for block in split_blocks(chunks) for line in io.BytesIO(block)), 1)
+    for number, marked in lines:
+        line = marked.removeprefix(codecs.BOM_UTF8)  # of a concatenated file; a value keeps its own
         if IGNORED_LINE.match(line.decode(errors="replace")):
             yield b"\n"
             continue
@@ -172,9 +190,22 @@ class _Expander:
 
 
 def write_env(keys: Keys, *, keep_case: bool = False) -> list[str]:
-    """Return the lines of a file. Raises RenderError."""
+    """Return the lines of a file for a shell or systemd. Raises RenderError."""
     variables = variables_of(keys, keep_case=keep_case).items()
     return [f"{variable}={_shell_word(keys.text_of(name))}" for variable, name in variables]
+
+
+def write_dotenv(keys: Keys, *, keep_case: bool = False) -> list[str]:
+    """Return the same lines as ``write_env``, if all readers agree on them. Raises RenderError."""
+    for name in variables_of(keys, keep_case=keep_case).values():
+        if obstacle := _obstacle(keys.text_of(name)):
+            raise keys.error(
+                name,
+                f"has a value with {obstacle}, which some readers of .env files get wrong in any "
+                "quoting; change the value, pass --format env if a shell or systemd reads the "
+                "file, or use another format, such as json",
+            )
+    return write_env(keys, keep_case=keep_case)
 
 
 def write_docker_env(keys: Keys, *, keep_case: bool = False) -> list[str]:
@@ -214,12 +245,29 @@ def variables_of(keys: Keys, *, keep_case: bool = False) -> dict[str, bytes]:
     return dict(sorted(variables.items()))
 
 
+def _obstacle(text: str) -> str | None:
+    """Return why no quoting of a value suits all readers, without any part of the value."""
+    if "\r" in text:
+        return "a carriage return"
+    if not _NONCHARACTERS.isdisjoint(text):
+        return "a Unicode noncharacter"
+    # python-dotenv expands ${NAME} and ${NAME:-DEFAULT} even in single quotes.
+    references = text[: text.rfind("}") + 1].split("${")[1:]
+    if any(re.match(r"[^}:]*(\}|:-)", each) for each in references):
+        return "the form ${NAME} in it"
+    if "'" in text and _MISREAD_IN_DOUBLE_QUOTES.search(text):
+        return "both a single quote and a double quote, backtick, backslash or dollar sign"
+    if _MISREAD_IN_SINGLE_QUOTES.search(text):
+        return "a double or final backslash"
+    return None
+
+
 def _shell_word(text: str) -> str:
-    """Quote a value for ``sh``, in the forms that systemd and the dotenv libraries also read."""
+    """Quote a value for sh and systemd, and without an ``_obstacle`` for all readers."""
     if re.fullmatch(r"[\w@%+:,./-]*", text, re.ASCII):
         return text
     mark = '"' if "'" in text else "'"
-    if mark == '"':
+    if mark == '"' and _MISREAD_IN_DOUBLE_QUOTES.search(text):
         text = re.sub(r'[$`"\\]', r"\\\g<0>", text)
-    # Reopening the quotes keeps a reader from taking these for a line ending or a file's start.
-    return mark + re.sub("(?<=\r)(?=\n)|(?<=\n)(?=\ufeff)", mark * 2, text) + mark
+    # Reopening the quotes keeps a reader from taking this pair for a line ending.
+    return mark + text.replace("\r\n", f"\r{mark}{mark}\n") + mark

@@ -9,7 +9,7 @@ Each format's own reader gets the exact values back, and so does ``import --pref
 ``properties``  ``--format properties``
 ``dir``         no option
 ``env``         ``--format env-expand``. The names return as variables. It may refuse a value
-                with ``\r`` or a byte order mark, which only a shell reads exactly.
+                with ``\r``, which only a shell and systemd read exactly.
 ==============  ==============================================================================
 
 ``docker-env`` is only for ``docker --env-file``. With ``--typed`` on both sides, a document
@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 from anchor.formats.directory import write_directory
 from anchor.formats.documents import is_json, write_json, write_toml, write_yaml
-from anchor.formats.env_file import write_docker_env, write_env
+from anchor.formats.env_file import write_docker_env, write_dotenv, write_env
 from anchor.formats.keys import RenderError
 from anchor.formats.properties import write_properties
 from anchor.formats.typed_values import as_text, without_placeholders
@@ -34,14 +34,15 @@ if TYPE_CHECKING:
     from anchor.formats.keys import Keys
 
 TYPED_FORMATS = {"json": write_json, "yaml": write_yaml, "toml": write_toml}
-VARIABLE_FORMATS = {"env": write_env, "docker-env": write_docker_env}
+_DOTENV = "dotenv"  # env for an unknown reader; only a file's name selects it
+VARIABLE_FORMATS = {"env": write_env, "docker-env": write_docker_env, _DOTENV: write_dotenv}
 _FLAT_FORMATS = {"properties": write_properties}
-FORMATS = (*TYPED_FORMATS, *VARIABLE_FORMATS, *_FLAT_FORMATS, "dir")
+FORMATS = (*TYPED_FORMATS, "env", "docker-env", *_FLAT_FORMATS, "dir")
 
 # These formats skip Consul's folders only if they cannot write them.
-_FORMATS_WITH_FOLDERS = {"json", "yaml", "env", "properties"}
+_FORMATS_WITH_FOLDERS = {"json", "yaml", "env", _DOTENV, "properties"}
 
-_SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml"}
+_SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml", "env": _DOTENV}
 
 
 def format_of(path: str | os.PathLike[str]) -> str | None:
@@ -50,7 +51,7 @@ def format_of(path: str | os.PathLike[str]) -> str | None:
         return "dir"
     name = PurePath(path).name.lower()
     _, dot, suffix = name.rpartition(".")
-    return (_SUFFIXES.get(suffix) if dot else None) or ("env" if name[:5] == ".env." else None)
+    return (_SUFFIXES.get(suffix) if dot else None) or (_DOTENV if name[:5] == ".env." else None)
 
 
 def typed_hint(kind: str, keys: Keys) -> str | None:

@@ -95,7 +95,7 @@ def test_import_reads_env_back_exactly_or_refuses_a_line_ending(value):
     try:
         assert imported(content, "env-expand") == {b"DB_HOST": value.encode(), b"Z": b"1"}
     except ImportFormatError:
-        if "\r" not in value and "\n\ufeff" not in value:
+        if "\r" not in value:
             raise
 
 
@@ -206,7 +206,7 @@ def test_docker_gets_values_without_quoting():
     assert render("docker-env", keys_of({"db/a": " it's $x # \\"})) == b"DB_A= it's $x # \\\n"
 
 
-@pytest.mark.parametrize("kind", ["toml", "env", "docker-env", "dir"])
+@pytest.mark.parametrize("kind", ["toml", "env", "dotenv", "docker-env", "dir"])
 def test_stored_folders_of_consul_are_skipped(kind):
     keys = keys_of({"": "", "db/": "", "db/host": "", "unused/": ""})
     assert render(kind, keys) == render(kind, keys_of({"db/host": ""})) != render(kind, keys_of({}))
@@ -237,5 +237,6 @@ def test_a_later_prefix_overrides_a_variable_that_it_spells_differently():
 
 
 def test_the_name_implies_the_format():
-    names = {"a.YML": "yaml", "x/.env": "env", ".env.local": "env", "a.json/": "dir", "json": None}
+    names = {"a.YML": "yaml", "a.json/": "dir", "json": None, "a.dotenv": None}
+    names |= dict.fromkeys(("x/.env", ".env.local", "a.env"), "dotenv")
     assert {name: format_of(name) for name in names} == names

@@ -148,6 +148,21 @@ def test_the_last_good_file_stays_and_sync_says_why(sync, client, tmp_path):
     assert text_of(tmp_path / "reloads") == "1\n2\n"
 
 
+def test_a_value_that_dotenv_misreads_needs_an_explicit_format(sync, once, client, tmp_path):
+    first = client.put("app/v", "it's")
+    with sync("--to=.env", "--keep-case") as process:
+        process.wait_for_write(first)
+        client.put("app/v", "secret's$5")
+        process.wait_for("pass --format env if a shell or systemd reads the file")
+        assert text_of(tmp_path / ".env") == 'v="it\'s"\n'
+        assert "the key 'app/v'" in process.errors
+        assert "secret" not in process.errors
+        assert once("--to=a.env")[0] == 1
+        assert once("--to=a.env", "--format=env")[0] == 0
+        assert text_of(tmp_path / "a.env") == 'V="secret\'s\\$5"\n'
+        process.wait_for_write(client.put("app/v", "2"))
+
+
 def test_the_candidate_is_quoted_has_the_suffix_and_is_hidden(once, client, tmp_path):
     client.put("app/v", "1")
     directory = tmp_path / "it's $(a) b"

@@ -87,8 +87,10 @@ def check_operands(line: CommandLine, advice: str = "") -> Iterator[str]:
 def check_keep_case(line: CommandLine, kind: object) -> Iterator[str]:
     """Yield a usage error if ``--keep-case`` comes with a format that has no variables."""
     if KEEP_CASE_SWITCH.flag in line.flags.switches and kind not in VARIABLE_FORMATS:
-        formats = " or ".join(VARIABLE_FORMATS)
-        yield f"--keep-case: requires --format {formats}; all other output keeps the case anyway"
+        yield (
+            "--keep-case: requires --format env or docker-env; all other output keeps the case "
+            "anyway"
+        )
 
 
 def check_rollout(line: CommandLine, kind: object = None) -> Iterator[str]:
