@@ -26,7 +26,7 @@ from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.stable import DIRECTORY_FORMAT, Identity
 from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.rocksdb_files.framing import check_checksums
-from anchor.storage.rocksdb_files.manifest import current_manifest
+from anchor.storage.rocksdb_files.manifest import current_manifest, replayed_files
 from anchor.storage.rocksdb_files.write_ahead_logs import check_write_ahead_logs
 
 if TYPE_CHECKING:
@@ -141,7 +141,7 @@ def locating_corruption(database: Path) -> Iterator[None]:
     except CorruptionError as error:
         if error.path.suffix in DATA_SUFFIXES or not error.path.is_relative_to(database):
             raise
-        for path in (manifest, *sorted(database.glob("*.log"))):
+        for path in replayed_files(database):
             check_checksums(path)
         if error.path == manifest and "entry in MANIFEST" not in error.detail:
             raise CorruptionError(database, f"one of its tables (*.sst): {error.detail}") from None

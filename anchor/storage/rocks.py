@@ -44,7 +44,7 @@ from anchor.storage.disk_space import is_large, is_small
 from anchor.storage.errors import DiskFullError, translate
 from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.rocksdb_files.framing import check_kinds
-from anchor.storage.rocksdb_files.manifest import current_manifest
+from anchor.storage.rocksdb_files.manifest import replayed_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -288,7 +288,7 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
 def _open(path: Path, options: Options, families: dict[str, Options], *, read_only: bool) -> Rdict:
     access = AccessType.read_only(False) if read_only else AccessType.read_write()
     if (path / "CURRENT").exists():
-        for file in (current_manifest(path), *path.glob("*.log")):
+        for file in replayed_files(path):
             check_kinds(file)
     try:
         return Rdict(str(path), options, column_families=families, access_type=access)

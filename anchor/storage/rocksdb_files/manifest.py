@@ -164,8 +164,18 @@ def _manifest_fields(path: Path, size_bytes: int | None) -> Iterator[tuple[int, 
 def live_logs(database: Path, manifest: Manifest | None) -> list[Path]:
     """Return the write-ahead logs that RocksDB replays, oldest first.
 
-    RocksDB deletes obsolete logs in any order, so a crash can leave gaps between those.
+    RocksDB deletes obsolete logs in any order, so a crash can leave gaps between those. On ext4
+    with ``data=writeback``, a deleted log can also return with the blocks of other files.
     """
     oldest = 0 if manifest is None else manifest.oldest_log
     logs = (log for log in database.glob("*.log") if log.stem.isdecimal())
     return sorted((log for log in logs if int(log.stem) >= oldest), key=lambda log: int(log.stem))
+
+
+def replayed_files(database: Path) -> Iterator[Path]:
+    """Yield the manifest and then the live logs. A caller can thus check the manifest first."""
+    manifest = current_manifest(database)
+    yield manifest
+    # The newest log is always live, and parsing a large manifest takes a second.
+    has_older_logs = len(live_logs(database, None)) > 1
+    yield from live_logs(database, read_manifest(manifest) if has_older_logs else None)
