@@ -62,6 +62,10 @@ def variables_of(
     keys: Keys, allowed: Container[str], command: Sequence[str], *, keep_case: bool = False
 ) -> dict[str, bytes]:
     """Return the variables. Raises DeliveryError if the command cannot or may not get them."""
+    for prefix, names in keys.prefixes.items():  # This is quick even for a million keys.
+        if sum(len(each) + _POINTER_BYTES for each in names if each[-1:] != b"/") > _total_limit():
+            advice = "use a longer prefix, or deliver them as a file with sync"
+            raise _error(prefix, f"{len(names)} keys do not fit in an environment; {advice}")
     try:
         return _checked_variables(keys, allowed, command, keep_case=keep_case)
     except DeliveryError:  # As in the format env, folders are skipped only if they cause an error.
@@ -77,11 +81,11 @@ def _checked_variables(
         raise DeliveryError(str(error)) from None
     sources = {name: keys.key_of(relative) for name, relative in names.items()}
     variables = {name: keys.keys[relative] for name, relative in names.items()}
-    _check_sizes(variables, sources, command)
     for name in variables:
         if name not in allowed and _is_protected(name):
             reason = f"sets {name}, which chooses the code that runs; --allow {name} permits that"
             raise _error(sources[name], reason)
+    _check_sizes(variables, sources, command)
     return variables
 
 
@@ -105,9 +109,13 @@ def _check_sizes(
     inherited = [f"{name}={value}" for name, value in os.environ.items() if name not in variables]
     others = [len(os.fsencode(text)) + 1 for text in (*command, *inherited)]
     total = sum(size + _POINTER_BYTES for size in (*sizes.values(), *others))
-    if total > (limit := min(os.sysconf("SC_ARG_MAX"), _MAX_TOTAL_BYTES) - _RESERVED_BYTES):
+    if total > (limit := _total_limit()):
         reason = f"is the largest in an environment of {total} bytes, where {limit} fit; {advice}"
         raise _error(sources[largest], reason)
+
+
+def _total_limit() -> int:
+    return min(os.sysconf("SC_ARG_MAX"), _MAX_TOTAL_BYTES) - _RESERVED_BYTES
 
 
 def _error(key: bytes, reason: str) -> DeliveryError:
