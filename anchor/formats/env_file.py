@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.text import printable
 from anchor.formats.keys import Keys, RenderError
+from anchor.formats.patterns import repeated
 from anchor.formats.text import (
     SECTION,
     ImportFormatError,
@@ -38,7 +39,7 @@ IGNORED_LINE = re.compile(r"\s*+(#|;+[^;]*$|$)")
 
 _QUOTED = {
     "'": re.compile(r"([^']*+)'"),
-    '"': re.compile(r'((?>(?:[^"\\]++|\\.)*))"', re.DOTALL),
+    '"': re.compile("(" + repeated(r'[^"\\]+|\\.') + ')"', re.DOTALL),
 }
 _BLANKS = " \t\r\n\f\v"
 _COMMENT = re.compile(r"[ \t]#")

@@ -259,6 +259,8 @@ def test_any_number_of_links_may_share_a_directory(tmp_path):
     [
         ("json", '{"url": "http://a", "list": [', '"item",', '""]}'),
         ("json", '{"a": "', r"ab\n", '",} // note'),
+        ("toml", 'a="', r"text\n", '"'),
+        ("env", 'A="', r"text\"", '"'),
         ("properties", "", "name", ""),
         ("ini-php", '[a]\nb="', "text", '"'),
         ("ini-git", "[a]\nb=", "text", ""),

@@ -12,6 +12,7 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from anchor.formats.patterns import repeated
 from anchor.formats.syntax.toml import TomlError, parse_toml
 from anchor.formats.syntax.yaml_errors import NO_BREAK_SPACE, explain
 
@@ -21,7 +22,8 @@ if TYPE_CHECKING:
 MAX_DEPTH = 64
 
 _FORMATS = {"json": "JSON", "yaml": "YAML", "yml": "YAML", "toml": "TOML"}
-_JSON_TOKEN = re.compile(r'(?P<string>"(?:[^"\\]++|\\.)*")(?P<colon>\s*+:)?|[{}]')
+_JSON_TEXT = repeated(r'[^"\\]+|\\.')
+_JSON_TOKEN = re.compile(rf'(?P<string>"{_JSON_TEXT}")(?P<colon>\s*+:)?|[{{}}]')
 _MERGE_TAG = "tag:yaml.org,2002:merge"
 _SCALARS = {
     "a number": re.compile(rb"[-+]?(?:\d++\.?\d*+|\.\d++)(?:[eE][-+]?\d++)?"),

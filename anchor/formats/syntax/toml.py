@@ -12,12 +12,16 @@ import re
 import tomllib
 from typing import TYPE_CHECKING, Any
 
+from anchor.formats.patterns import repeated
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+_MULTILINE_TEXT = repeated(r'[^"\\]+|\\[\s\S]|"(?!"")')
+_TEXT = repeated(r'[^"\\\n]+|\\.')
 # A string may lack its end, so that no text is scanned twice.
 _TOKEN = re.compile(
-    r'''"""(?:[^"\\]+|\\[\s\S]|"(?!""))*"{0,5}|"(?:[^"\\\n]+|\\.)*"?'''
+    f'"""{_MULTILINE_TEXT}"{{0,5}}|"{_TEXT}"?'
     r"""|'''(?:[^']+|'(?!''))*'{0,5}|'[^'\n]*'?"""
     r"|#.*|(?:\d{4}-\d\d-\d\d (?=\d\d:))?[\w.:+-]+|[ \t]+|[\s\S]"
 )
