@@ -9,6 +9,7 @@ format's module has its reader and any writer.
 ``csv_table``      a table with the columns ``key`` and ``value``
 ``env_file``       ``NAME=value``
 ``properties``     Java's ``.properties``
+``repeated_names`` keeps the last value of each name in those two
 ``documents``      a JSON object, YAML and TOML, with one key for each member
 ``typed``          reads those three so that ``--typed`` writes them back with the same meaning
 ``typed_values``   prepares such keys for output, also where it has no types

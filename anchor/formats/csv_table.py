@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import csv
 import re
+from base64 import b64encode
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.text import printable
 from anchor.formats.text import ImportFormatError, decode_line, json_line, split_lines
-from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -70,7 +71,7 @@ def convert_csv(chunks: Iterable[bytes], header: Header, findings: Findings) -> 
         number += 1
         for row in rows:
             last = header.number + rows.line_num
-            yield layout.convert(row) + b"\n" * (last - number)
+            yield layout.convert(row, number) + b"\n" * (last - number)
             number = last + 1
     except csv.Error as error:
         reason = _describe(error)
@@ -115,6 +116,7 @@ class _Layout:
 
     def __init__(self, header: Header, findings: Findings) -> None:
         self._separator = header.separator
+        self._rows: dict[bytes, tuple[int, int]] = {}  # each key's line, and a hash of its cells
         names = header.names
         self._columns = {name: names.index(name) for name in _REQUIRED + _OPTIONAL if name in names}
         if repeated := [name for name in self._columns if names.count(name) > 1]:
@@ -141,8 +143,8 @@ class _Layout:
                 shown = header.cells[column].strip(' "') or str(column + 1)
                 findings.warn(f"the column {printable(shown, 60)} was not imported")
 
-    def convert(self, row: list[str]) -> bytes:
-        """Return the JSON line for a row, or an empty line for an empty row or a comment."""
+    def convert(self, row: list[str], number: int) -> bytes:
+        """Return a row's JSON line, or an empty line if the row is empty, repeated or a comment."""
         if len(row) == 1 and row[0].lstrip()[:1] in {"", "#"}:
             return b"\n"
         if not any(row):
@@ -158,7 +160,21 @@ class _Layout:
                 f"that contains {self._separator!r} in double quotes, or name the extra column"
             )
         fields = {name: self._cell(row, column) for name, column in self._columns.items()}
+        if self._is_repeated(fields, number):
+            return b"\n"
         return json_line({name: text for name, text in fields.items() if text or name in _REQUIRED})
+
+    def _is_repeated(self, fields: dict[str, str], number: int) -> bool:
+        key = fields["key"].encode()
+        in_base64 = key if fields.get("key_encoding") == "base64" else b64encode(key)
+        content = hash(tuple(text for name, text in fields.items() if not name.startswith("key")))
+        first, first_content = self._rows.setdefault(in_base64, (number, content))
+        if content != first_content:
+            raise ValueError(
+                f"line {first} gives the key {printable(fields['key'], 60)} another value; remove "
+                "one of the two rows"
+            )
+        return first != number
 
     def _cell(self, row: list[str], column: int) -> str:
         text = row[column] if column < len(row) else ""

@@ -25,7 +25,6 @@ from anchor.formats.text import (
     SECTION,
     ImportFormatError,
     decode_line,
-    json_line,
     sections_error,
     split_blocks,
 )
@@ -68,10 +67,12 @@ _NONCHARACTERS = frozenset(  # With one of these, systemd rejects the whole file
 ENV_FORMATS = ("env", "env-expand", "env-literal")
 
 
-def convert_env(chunks: Iterable[bytes], file_name: str, dialect: str) -> Iterator[bytes]:
-    """Yield one JSON line for each line of the file, in one of ENV_FORMATS.
+def read_env(
+    chunks: Iterable[bytes], file_name: str, dialect: str
+) -> Iterator[tuple[str, str] | None]:
+    """Yield the name and value that start on each line of the file, or None.
 
-    That preserves the line numbers. Raises ImportFormatError.
+    ``dialect`` is one of ENV_FORMATS. Raises ImportFormatError.
     """
     # In these formats, a # after a value is part of the value for most parsers.
     suffix = "." + file_name.rpartition(".")[2].lower()
@@ -82,7 +83,7 @@ def convert_env(chunks: Iterable[bytes], file_name: str, dialect: str) -> Iterat
     for number, marked in lines:
         line = marked.removeprefix(codecs.BOM_UTF8)  # of a concatenated file; a value keeps its own
         if IGNORED_LINE.match(line.decode(errors="replace")):
-            yield b"\n"
+            yield None
             continue
         text = decode_line(line, number).lstrip(_BLANKS)
         if SECTION.match(text):
@@ -100,7 +101,8 @@ def convert_env(chunks: Iterable[bytes], file_name: str, dialect: str) -> Iterat
             name = f" ({printable(match['name'], 60)})" if match else ""
             hint = "" if match else "; if it has another format, pass --format"
             raise ImportFormatError(f"line {number} of this {kind}{name}: {error}{hint}") from None
-        yield json_line({"key": match["name"], "value": value}) + b"\n" * written.count("\n")
+        yield match["name"], value
+        yield from [None] * written.count("\n")
 
 
 def _value(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.formats.patterns import repeated
 from anchor.formats.profiles import CONDITION, Document, choose, override
-from anchor.formats.text import ImportFormatError, json_line
+from anchor.formats.text import ImportFormatError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -29,8 +29,8 @@ class _Entry(NamedTuple):
     value: str
 
 
-def convert_properties(text: str, wanted: str = "") -> Iterator[bytes]:
-    """Yield one JSON line for each line of the file. Raises ImportFormatError.
+def read_properties(text: str, wanted: str = "") -> Iterator[tuple[str, str] | None]:
+    """Yield the name and value that start on each line, or None. Raises ImportFormatError.
 
     ``wanted`` chooses among Spring's documents. Without profiles, Spring reads them all, like Java.
     """
@@ -39,12 +39,11 @@ def convert_properties(text: str, wanted: str = "") -> Iterator[bytes]:
     documents = [Document(part[0].line if part else 1, _profiles(part)) for part in parts]
     entries = [entry for part in parts for entry in part]
     if wanted or any(document.profiles for document in documents):
-        chosen = ({each.key: each for each in parts[index]} for index in choose(documents, wanted))
-        entries = list(override(chosen).values())
-    by_line = {entry.line: entry for entry in entries}
-    for number in range(1, len(lines) + 1):
-        entry = by_line.get(number)
-        yield json_line({"key": entry.key, "value": entry.value}) if entry else b"\n"
+        chosen = choose(documents, wanted)
+        source = override({each.key: index for each in parts[index]} for index in chosen)
+        entries = [each for at in chosen for each in parts[at] if source.get(each.key) == at]
+    by_line = {entry.line: (entry.key, entry.value) for entry in entries}
+    yield from map(by_line.get, range(1, len(lines) + 1))
 
 
 def has_profiles(text: str) -> bool:

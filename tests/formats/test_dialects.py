@@ -218,7 +218,11 @@ def test_a_variable_is_expanded_or_kept(written, expanded, literal):
         ("A=$PATH", "line 1 .* no earlier line sets the name .* at character 1 of the value"),
         ("A=$(date)", "only a shell"),
         ("A=${B%c}", "only a shell"),
-        pytest.param("A=x\n" + "A=$A$A\n" * 40, "expands to more than 64 MiB", id="doubling"),
+        pytest.param(
+            "A0=x\n" + "".join(f"A{at + 1}=$A{at}$A{at}\n" for at in range(40)),
+            "expands to more than 64 MiB",
+            id="doubling",
+        ),
     ],
 )
 def test_expansion_uses_only_the_file(text, reason):

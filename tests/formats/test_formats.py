@@ -120,9 +120,9 @@ LINE = b'{"key": "a", "value": "1"}\n'
         (b"[", LINE.replace(b"\n", b",\n")),
         (b"", LINE.replace(b", ", b",\n")),
         (b'{"header": {}, "kvs": [', b'{"key": "YQ=="},'),
-        (b"", b"A=1\n"),
-        (b"key,value\n", b"a,1\n"),
+        (b"key,value\n", b"".join(b"%d,1\n" % number for number in range(2000))),
     ],
+    ids=lambda content: content[:30].decode(),
 )
 def test_conversion_streams_without_reading_the_whole_file(prefix: bytes, pattern: bytes) -> None:
     file = InfiniteFile(prefix, pattern)

@@ -20,7 +20,7 @@ from anchor.etcd.snapshot.bbolt import is_bbolt
 from anchor.formats.csv_table import Header, convert_csv, find_header
 from anchor.formats.directory import convert_directory
 from anchor.formats.documents import MAX_BYTES, as_plain_json, convert_document, convert_trees
-from anchor.formats.env_file import ASSIGNMENT, ENV_FORMATS, IGNORED_LINE, convert_env
+from anchor.formats.env_file import ASSIGNMENT, ENV_FORMATS, IGNORED_LINE, read_env
 from anchor.formats.ini import INI_FORMATS, IniReader, looks_like_ini
 from anchor.formats.json_exports import (
     ETCD_START,
@@ -31,7 +31,8 @@ from anchor.formats.json_exports import (
 )
 from anchor.formats.keys import USE_RAW
 from anchor.formats.profiles import check_has_documents
-from anchor.formats.properties import convert_properties, has_profiles
+from anchor.formats.properties import has_profiles, read_properties
+from anchor.formats.repeated_names import last_values
 from anchor.formats.text import (
     SECTION,
     Findings,
@@ -129,15 +130,15 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
             raise ImportFormatError("no line names the columns key and value; add such a header")
         converted = convert_csv(chunks, header, findings)
     elif kind in ENV_FORMATS:
-        converted = convert_env(chunks, name, kind)
+        converted = last_values(read_env(chunks, name, kind), findings)
     elif kind.startswith("ini"):
         text = _whole_text(chunks, findings)
         reader = IniReader(text, kind if is_named else "", name, findings)
         converted = convert_trees("ini", lambda: [reader.read()], flatten=flatten)
         return ImportSource(_in_chunks(converted, size), findings, "value")
     elif kind == "properties":
-        converted = convert_properties(
-            _whole_text(chunks, findings, may_be_latin_1=True), documents
+        converted = last_values(
+            read_properties(_whole_text(chunks, findings, may_be_latin_1=True), documents), findings
         )
     else:
         text = _whole_text(chunks, findings)
