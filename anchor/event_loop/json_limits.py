@@ -5,7 +5,10 @@ A parsed ``{}`` takes 30 times the memory of its text, and the parser recurses f
 
 from __future__ import annotations
 
-from anchor.event_loop.yielding import Yielder
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 _WINDOW_BYTES = 16 << 10
 _NOT_STRUCTURAL = bytes(set(range(256)) - set(b"{}[],"))
@@ -16,17 +19,19 @@ class JsonLimitError(ValueError):
     """The text exceeds a limit. The message names it, and is a predicate without its subject."""
 
 
-def check_json_limits(text: bytes, max_depth: int, max_values: int) -> None:
+def check_json_limits(
+    text: bytes, max_depth: int, max_values: int, maybe_yield: Callable[[], object]
+) -> None:
     """Raise JsonLimitError if a top-level value is nested too deep or contains too many values.
 
-    Malformed text may pass: the parser rejects it. Other greenlets run during a long check.
+    Malformed text may pass: the parser rejects it. A long check calls ``maybe_yield`` often.
     """
     if len(text) <= _WINDOW_BYTES:
         containers = text.count(b"{") + text.count(b"[")
         if containers <= max_depth and containers + text.count(b",") <= max_values:
             return
     depth = values = in_string = 0
-    carried, yielder = b"", Yielder()
+    carried = b""
     for start in range(0, len(text), _WINDOW_BYTES):
         window = carried + text[start : start + _WINDOW_BYTES]
         if b"\\" in window:  # Afterwards, every quote starts or ends a string.
@@ -46,4 +51,4 @@ def check_json_limits(text: bytes, max_depth: int, max_values: int) -> None:
             if values > max_values:
                 raise JsonLimitError(f"has too many JSON values: the limit is {max_values}")
         in_string = (in_string + len(parts) - 1) % 2
-        yielder.maybe_yield()
+        maybe_yield()

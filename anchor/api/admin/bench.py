@@ -12,9 +12,8 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.body import parse_object
-from anchor.api.http.responses import Problem, bad_request, json_response, send
+from anchor.api.http.responses import Problem, bad_request, json_response, send, value_too_large
 from anchor.api.http.wsgi import read_json_body, reject_query
-from anchor.api.kv.single_key import value_too_large
 from anchor.api.net.peer_state import has_hung_up
 from anchor.conventions.json_fields import bytes_field
 from anchor.node.consistency import Consistency

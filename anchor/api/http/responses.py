@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.conventions.effects import Effect
+from anchor.conventions.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -137,6 +138,12 @@ def bad_idempotency_key() -> Problem:
     """Return the error for a malformed Idempotency-Key."""
     detail = "Idempotency-Key is not 1 to 255 visible ASCII characters; quote spaces and commas"
     return Problem(400, "bad_idempotency_key", detail)
+
+
+def value_too_large(max_value_bytes: int) -> Problem:
+    """Return the error for a value over the size limit."""
+    limit = counted(max_value_bytes, "byte")
+    return Problem(413, "value_too_large", f"a value may have at most {limit}")
 
 
 def not_found(detail: str) -> Problem:

@@ -8,6 +8,8 @@ percent-encoding.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
+from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
 from anchor.api.http.responses import Problem, bad_request
@@ -19,6 +21,7 @@ KEY_IN_QUERY = b"/kv/?"
 
 # The characters of RFC 3986 §3.2.2 and of a port. The grammar is not checked.
 HOST = re.compile(rb"[A-Za-z0-9\-._~%!$&'()*+,;=:\[\]]*")
+_SESSION_ID = re.compile(rb"[0-9A-Fa-f]{32}")
 _ABSOLUTE_FORM = re.compile(rb"[A-Za-z][A-Za-z0-9+.\-]*://[^/?#]*")
 # Integers, because searching for one is ten times as fast as searching for a bytes object.
 _QUERY, _FRAGMENT, _ESCAPE = b"?#%"
@@ -127,3 +130,21 @@ def parse_query(query: bytes, known: tuple[str, ...]) -> dict[str, bytes]:
             raise bad_request(f"a % in {name} is not followed by two hexadecimal digits")
         parameters[name] = unquote_to_bytes(value.replace(b"+", b" "))
     return parameters
+
+
+class SessionId(NamedTuple):
+    """The two parts of a session id, which :mod:`anchor.api.sessions` explains."""
+
+    number: int
+    token: int
+
+    def __str__(self) -> str:
+        return f"{self.number:016x}{self.token:016x}"
+
+
+@lru_cache(maxsize=1024)
+def parse_session_id(text: bytes) -> SessionId:
+    """Parse a session id; raises Problem."""
+    if not _SESSION_ID.fullmatch(text):
+        raise Problem(400, "bad_session", "the session is not 32 hexadecimal digits")
+    return SessionId(int(text[:16], 16), int(text[16:], 16))

@@ -22,20 +22,18 @@ from binascii import b2a_base64
 from json.encoder import encode_basestring
 from typing import TYPE_CHECKING, TypeAlias, cast
 
-from anchor.api.http.body import MAX_JSON_DEPTH, MAX_JSON_VALUES
 from anchor.api.http.key_json import encode_utf8, text_to_bytes
-from anchor.api.http.responses import Problem, bad_request
+from anchor.api.http.responses import Problem, bad_request, value_too_large
+from anchor.api.http.strict_json import MAX_JSON_DEPTH, MAX_JSON_VALUES
 from anchor.api.http.target import key_length_error
+from anchor.api.kv.expiry_parser import EXPIRY_PARAMETERS, parse_expiry_fields
 from anchor.api.kv.format_hints import ImportHint, hint_for_fields, hint_for_text
-from anchor.api.kv.single_key import value_too_large
-from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
-from anchor.api.kv.ttl import parse_expiry_fields
 from anchor.conventions.json_fields import bytes_field
 from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
 from anchor.fsm import encode_delete, encode_lifetime, encode_put
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from anchor.api.limits import Limits
 
@@ -44,7 +42,7 @@ _Pairs: TypeAlias = tuple[tuple[str, object], ...]
 _EXPECTED_FORMS = (
     'it is not {"key", "value"} or {"delete"}, perhaps with "key_encoding" and "encoding"'
 )
-_PUT_FIELDS = {"key", "value", "key_encoding", "encoding", *ENDING_NAMES}
+_PUT_FIELDS = {"key", "value", "key_encoding", "encoding", *EXPIRY_PARAMETERS}
 _DELETE_FIELDS = {"delete", "key_encoding"}
 _UNSET = tuple((name, None) for name in _PUT_FIELDS - {"key", "value"})
 
@@ -61,8 +59,9 @@ class NdjsonReader:
     ``count`` lines were valid so far, ``deleted`` of them deletes.
     """
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Limits, maybe_yield: Callable[[], object] = lambda: None) -> None:
         self._limits = limits
+        self._maybe_yield = maybe_yield
         # One byte of a value can take six here: NUL is written \u0000.
         self.max_line_bytes = 6 * (limits.max_key_bytes + limits.max_value_bytes) + 128
         self.count = 0
@@ -76,7 +75,7 @@ class NdjsonReader:
         if block.isspace():
             self.count += block.count(b"\n")
             return
-        objects = _parse_all(block)
+        objects = _parse_all(block, self._maybe_yield)
         try:
             if objects is None:
                 yield from self._read_each(block)
@@ -86,7 +85,7 @@ class NdjsonReader:
                     command = self._to_command(pairs)
                 except Problem:
                     # A line that exceeds a JSON limit is never valid. Report the limit first.
-                    _parse(block.split(b"\n")[index])
+                    _parse(block.split(b"\n")[index], self._maybe_yield)
                     raise
                 self.count += 1
                 yield command
@@ -105,7 +104,7 @@ class NdjsonReader:
         for line in block.split(b"\n")[:-1]:
             # Concatenated files may have a BOM in the middle.
             text = line.removeprefix(codecs.BOM_UTF8)
-            command = self._to_command(_parse(text)) if text.strip() else None
+            command = self._to_command(_parse(text, self._maybe_yield)) if text.strip() else None
             self.count += 1
             if command is not None:
                 yield command
@@ -145,23 +144,23 @@ class NdjsonReader:
         return key
 
 
-def _parse_all(block: bytes) -> list[_Pairs] | None:
+def _parse_all(block: bytes, maybe_yield: Callable[[], object]) -> list[_Pairs] | None:
     """Parse all lines in one call; return None if they do not have the usual shape."""
     lines = block.count(b"\n")
     if block[:1] != b"{" or block[-2:] != b"}\n" or block.count(b"}\n{") != lines - 1:
         return None
     try:
         if len(block) > _UNCHECKED_BYTES:
-            check_json_limits(block, MAX_JSON_DEPTH, MAX_JSON_VALUES)
+            check_json_limits(block, MAX_JSON_DEPTH, MAX_JSON_VALUES, maybe_yield)
         objects: list[_Pairs] = _decode("[" + block[:-1].decode().replace("\n", ",\n") + "]")
     except (ValueError, RecursionError):
         return None
     return objects if len(objects) == lines else None
 
 
-def _parse(line: bytes) -> _Pairs:
+def _parse(line: bytes, maybe_yield: Callable[[], object]) -> _Pairs:
     try:
-        check_json_limits(line, MAX_JSON_DEPTH, MAX_JSON_VALUES)
+        check_json_limits(line, MAX_JSON_DEPTH, MAX_JSON_VALUES, maybe_yield)
         parsed = _decode(line.decode())
     except JsonLimitError as error:
         reason = f"it {error}"

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.request_headers import WriteConditions
 from anchor.api.http.responses import Problem, bad_idempotency_key
-from anchor.api.sessions import missing_session_error, parse_session_id
+from anchor.api.http.target import parse_session_id
+from anchor.api.sessions import missing_session_error
 from anchor.conventions.effects import Effect
 from anchor.fsm import (
     MAX_CACHED_RESULTS,

@@ -20,11 +20,9 @@ import json
 from typing import TYPE_CHECKING, cast
 
 from anchor.api.http.key_json import text_to_bytes
-from anchor.api.http.responses import Problem, bad_request
+from anchor.api.http.responses import Problem, bad_request, value_too_large
 from anchor.api.http.target import key_length_error
-from anchor.api.kv.single_key import value_too_large
-from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
-from anchor.api.kv.ttl import parse_expiry_fields
+from anchor.api.kv.expiry_parser import EXPIRY_PARAMETERS, parse_expiry_fields
 from anchor.fsm import (
     MAX_OPERATIONS,
     Comparison,
@@ -62,7 +60,7 @@ _TARGETS = {
     "value": Target.VALUE,
 }
 _FIELDS = {
-    "put": {"put", "value", "key_encoding", "encoding", "keep_ttl", *ENDING_NAMES},
+    "put": {"put", "value", "key_encoding", "encoding", "keep_ttl", *EXPIRY_PARAMETERS},
     "delete": {"delete", "prefix", "key_encoding"},
     "get": {"get", "key_encoding"},
 }

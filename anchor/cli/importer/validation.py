@@ -6,9 +6,9 @@ import json
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.http.body import parse_json
 from anchor.api.http.key_json import text_to_bytes
 from anchor.api.http.responses import Problem
+from anchor.api.http.strict_json import decode_json
 from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.limits import Limits
@@ -57,7 +57,7 @@ def validate(blocks: Iterable[bytes], unit: str) -> LargeValue | None:
 def transaction_error(body: bytes) -> str | None:
     """Return why every node would reject a transaction, or None."""
     try:
-        TransactionParser(_LIMITS).parse(parse_json(body))
+        TransactionParser(_LIMITS).parse(decode_json(body))
     except Problem as problem:
         return str(problem)
     return None

@@ -14,6 +14,7 @@ from anchor.conventions.revisions import RoundedRevisionError, check_not_rounded
 from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway.encoding import is_repeated
 from anchor.event_loop.json_limits import JsonLimitError, check_json_limits
+from anchor.event_loop.yielding import Yielder
 from anchor.fsm import MAX_OPERATIONS
 
 if TYPE_CHECKING:
@@ -47,7 +48,8 @@ def parse_request(message_type: type[_M], body: bytes) -> _M:
 def parse_requests(message_type: type[_M], body: bytes) -> Iterator[_M]:
     """Parse a sequence of requests. Raises an EtcdError at the first invalid one."""
     try:
-        check_json_limits(body, 2 * _MAX_DEPTH, MAX_JSON_VALUES)  # Lists are levels here too.
+        # Lists are levels here too.
+        check_json_limits(body, 2 * _MAX_DEPTH, MAX_JSON_VALUES, Yielder().maybe_yield)
     except JsonLimitError as error:
         raise _invalid_request(f"it {error}") from None
     text = body.decode(errors="replace")

@@ -84,10 +84,10 @@ def test_only_structure_outside_of_strings_counts(value: object, window_bytes: i
     text, (depth, count) = json.dumps([value]).encode(), _shape([value])
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(json_limits, "_WINDOW_BYTES", window_bytes)
-        check_json_limits(text + text, depth, count)
+        check_json_limits(text + text, depth, count, lambda: None)
         for limits in ((depth - 1, count), (depth, count - 1)):
             with pytest.raises(JsonLimitError):
-                check_json_limits(text, *limits)
+                check_json_limits(text, *limits, lambda: None)
 
 
 def _nested(inner: pb.TxnRequest, count: int) -> pb.TxnRequest:

@@ -14,12 +14,11 @@ from urllib.parse import parse_qs
 from anchor.api.http.responses import Problem, json_response, not_found, ok
 from anchor.api.http.responses import Response as ApiAnswer
 from anchor.api.http.revision_header import revision_header
-from anchor.api.http.target import parse_key
+from anchor.api.http.target import SessionId, parse_key, parse_session_id
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.kv.transactions import operation_results
 from anchor.api.kv.watch_format import value_fields
 from anchor.api.limits import Limits
-from anchor.api.sessions import SessionId, parse_session_id
 from anchor.client.http.connections import ConnectionBroken, Request, Response
 from anchor.fsm import (
     MAX_CACHED_RESULTS,
