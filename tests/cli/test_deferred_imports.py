@@ -76,6 +76,14 @@ def test_a_short_command_imports_few_modules(variables, line, limit):
 
 
 @pytest.mark.system
+def test_import_loads_little_more_than_the_parsers_of_a_node(variables, tmp_path):
+    (tmp_path / ".env").write_text("A=1\n")
+    arguments = ("import", str(tmp_path / ".env"), "--dry-run")
+    loaded = modules_of(RUN_COMMAND, *arguments, **variables)
+    assert not loaded & {"gevent", "google", "rocksdict", "anchor.node", "anchor.fsm.machine"}
+
+
+@pytest.mark.system
 @pytest.mark.parametrize("line", ["exec app/ --restart -- true", "lock name -- true"])
 def test_a_long_running_command_leaves_no_import_for_later(variables, line):
     loaded = modules_of(RUN_COMMAND, *line.split(), **variables)

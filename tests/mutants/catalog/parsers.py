@@ -23,7 +23,7 @@ PARSERS = (
     Mutant(
         "invalid-json-unhandled",
         "a body that is not JSON causes an internal error",
-        "api/http/body.py",
+        "api/http/strict_json.py",
         "    except ValueError as error:",
         "    except RecursionError as error:",
         _found_by("routes", "a traceback was logged"),
