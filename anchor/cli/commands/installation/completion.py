@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
 SHELLS = ("bash", "zsh", "fish")
-_PATHS = {"FILE", "DIR", "PATH"}
+_PATHS = {"FILE", "DIR", "PATH", "LOCATION"}
 
 _BASH = r"""# Completion for anchor. Load it with: eval "$(anchor completion bash)"
 _anchor() {
@@ -221,15 +221,19 @@ def _short(summary: str) -> str:
 
 def _value_cases(shell: str, commands: Mapping[str, Syntax]) -> Iterable[str]:
     """Yield the cases that complete the value of a flag."""
-    patterns: dict[str, dict[str, None]] = {}
-    everywhere = _value_flags(commands)
+    actions: dict[str, dict[str, str]] = {}  # by flag and command
     for name, command in commands.items():
         for option in command.flags:
             if not option.is_switch:
-                is_common = option.flag in everywhere
                 for word in filter(None, (option.flag, option.short)):
-                    pattern = f"*:{word}" if is_common else quote(f"{name}:{word}")
-                    patterns.setdefault(_value_action(shell, option), {})[pattern] = None
+                    actions.setdefault(word, {})[name] = _value_action(shell, option)
+    patterns: dict[str, dict[str, None]] = {}
+    everywhere = _value_flags(commands)
+    for word, by_command in actions.items():
+        is_common = word in everywhere and len(set(by_command.values())) == 1
+        for name, action in by_command.items():
+            pattern = f"*:{word}" if is_common else quote(f"{name}:{word}")
+            patterns.setdefault(action, {})[pattern] = None
     return (f"        {'|'.join(each)}) {action} ;;" for action, each in patterns.items())
 
 
