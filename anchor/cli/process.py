@@ -21,6 +21,7 @@ _STANDARD_STREAMS = {0: "stdin", 1: "stdout", 2: "stderr"}
 _LIBRARY_VARIABLES = (
     "FALCON_", "GEVENT", "GUNICORN_", "LIBEV_", "PROMETHEUS_", "PROTOCOL_BUFFERS_",
     "prometheus_multiproc_dir",
+    "FORWARDED_ALLOW_IPS",  # Gunicorn would refuse to start with a host name in it
     "LISTEN_FDS", "LISTEN_PID",  # Gunicorn would serve systemd's sockets instead of ours
     "PURE_PYTHON",  # makes gevent ten times slower
     "WEB_CONCURRENCY",

@@ -20,6 +20,8 @@ pytestmark = pytest.mark.system
 # Each of these variables would break a node or change its behavior.
 LIBRARY_VARIABLES = {
     "WEB_CONCURRENCY": "auto",
+    "FORWARDED_ALLOW_IPS": "proxy.example",
+    "PORT": "http",
     "GUNICORN_PID": "1",
     "LISTEN_FDS": "",
     "GEVENT_LOOP": "nonsense",
