@@ -171,5 +171,5 @@ def quoted_program(path: str) -> str:
 
     systemd rejects a program with a quote in its path, but not such an argument.
     """
-    word = quoted(path).replace("$", "$$")
+    word = quoted(path).replace("$", "$$").replace("\n", r"\n").replace("\r", r"\r")
     return path if word == path else f"/usr/bin/env {word}"

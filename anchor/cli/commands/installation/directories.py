@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import shutil
 from contextlib import suppress
 from pathlib import Path
@@ -22,6 +23,7 @@ from anchor.cli.serve.systemd import (
     tree_without_links,
 )
 from anchor.cli.terminal.errors import StartError, print_error
+from anchor.conventions.text import printable
 from anchor.settings import LOCK_FILE, Settings
 from anchor.system import mounts, shared_directory
 
@@ -34,6 +36,11 @@ def check_path(flag: str, path: Path) -> None:
 
     An outage of the installed backups' storage must not prevent an upgrade or a new certificate.
     """
+    if re.search(r"[\n\r]", str(path.absolute())):  # The rest would be a directive of the unit.
+        raise StartError(
+            f"{flag} {printable(str(path.absolute()))}: a unit of systemd cannot name a path with "
+            "a line break; use another path"
+        )
     if systemd.is_hidden(path.resolve()):
         raise StartError(
             f"{flag} {path}: the service cannot access this path; use one under {STATE}"
