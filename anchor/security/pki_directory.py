@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from shlex import quote
 from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography import x509
@@ -86,7 +87,8 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
         )
     for subdirectory in new_files:
         if subdirectory.exists():
-            raise PkiError(f"{subdirectory} already exists; renew it with secure renew {directory}")
+            word = quote(str(directory))
+            raise PkiError(f"{subdirectory} already exists; renew it with secure renew {word}")
     for subdirectory, contents in new_files.items():
         create_directory(subdirectory, contents)
     for subdirectory, pair in renewed.items():
@@ -99,7 +101,7 @@ def _with_more_hosts(ca: CertificateAuthority, old: Path, hosts: Iterable[str]) 
     if _alternative_names(pair.certificate) == _alternative_names(old.read_bytes()):
         raise PkiError(
             f"{old.parent} already exists, and has these names; "
-            f"renew it with secure renew {old.parent.parent}"
+            f"renew it with secure renew {quote(str(old.parent.parent))}"
         )
     return pair
 

@@ -11,6 +11,7 @@ import ssl
 import sys
 import time
 from dataclasses import dataclass
+from shlex import quote
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.security.expiry import (
@@ -129,7 +130,8 @@ def _check_key_mode(key: Path) -> None:
     _read_text(key)
     if key.stat().st_mode & _OTHERS_MAY_READ:
         is_kubernetes_secret = key.with_name("..data").exists()  # a read-only Secret volume
-        hint = "give its volume defaultMode: 0440" if is_kubernetes_secret else f"chmod 600 {key}"
+        command = f"chmod 600 {quote(str(key))}"
+        hint = "give its volume defaultMode: 0440" if is_kubernetes_secret else command
         reject(key, f"every user on this machine can read it; {hint}")
 
 

@@ -64,10 +64,10 @@ def test_services_lists_addresses_ages_and_metadata(url, client):
 
 
 def test_services_says_how_to_add_an_instance(url):
-    result = run("services", "web", "--prefix=dns", ANCHOR_ENDPOINTS=url)
+    result = run("services", "web", "--prefix=my dns", ANCHOR_ENDPOINTS=url)
     assert (result.returncode, result.stdout) == (0, b"")
     assert result.stderr.endswith(
-        b"'dns/web/'; add one with: register web HOST:PORT --prefix dns/\n"
+        b"'my dns/web/'; add one with: register web HOST:PORT --prefix 'my dns/'\n"
     )
 
 

@@ -194,6 +194,19 @@ def test_a_wrong_prefix_to_strip_changes_nothing(anchor, client, app, config, be
     assert "correct --strip-prefix" in result.err
 
 
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("import", "f", "--prune", "--prefix"),
+        ("import", "f", "--prefix", "b/", "--strip-prefix"),
+        ("export", "--format", "json", "--prefix"),
+        ("copy", "b/"),
+    ],
+)
+def test_a_suggested_prefix_is_quoted_for_a_shell(words):
+    assert parse_command_line([*words, "my app"], {}, "anchor").lines[0].endswith(" 'my app/'")
+
+
 def test_the_prefix_to_strip_ends_with_a_slash_if_the_new_one_does():
     plan = parse_command_line(
         ["import", "f", "--strip-prefix", "a", "--prefix", "b/"], {}, "anchor"

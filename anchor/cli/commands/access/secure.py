@@ -119,8 +119,9 @@ def _admin_token_message(directory: Path) -> str:
     if (directory / CA_FILE).exists():
         lines += [*_activation_steps(directory), *_make_default(directory)]
     else:
+        word = shlex.quote(_display_path(directory))
         lines += [
-            f"To activate it, run a node with --secure {_display_path(directory)} in addition to",
+            f"To activate it, run a node with --secure {word} in addition to",
             "--tls-cert or the other TLS flags (anchor.pyz help reference-security).",
             f"Nodes need only {ADMIN_HASH_FILE}.",
         ]
@@ -173,7 +174,7 @@ def _make_default(directory: Path) -> list[str]:
         lines = ["Your subcommands and Python clients on this machine now use these by default."]
         if previous is not None and _read_ca(previous) != _read_ca(directory):
             ca_path, token = (
-                _display_path(previous / name) for name in (CA_FILE, ADMIN_TOKEN_FILE)
+                shlex.quote(_display_path(previous / name)) for name in (CA_FILE, ADMIN_TOKEN_FILE)
             )
             lines += [
                 f"The previous default was {_display_path(previous)}. For that cluster, pass:",

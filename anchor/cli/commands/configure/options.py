@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import socket
+from shlex import quote
 from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.rollout.fleet import Fleet
@@ -71,7 +72,7 @@ def check_prefixes(label: str, *prefixes: str) -> Iterator[str]:
     """Yield a usage error for each prefix that would also match the keys of its neighbors."""
     for shown in (printable(prefix, 80) for prefix in prefixes if prefix[-1:].isalnum()):
         reason = f"names are relative to the prefix, which would also match {shown}2/x"
-        yield f"{label}: {reason}; write {label} {shown}/"
+        yield f"{label}: {reason}; write {label} {quote(f'{shown}/')}"
 
 
 def check_operands(line: CommandLine, advice: str = "") -> Iterator[str]:

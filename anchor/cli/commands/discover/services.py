@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import sys
 from collections import Counter
 from datetime import UTC, datetime
@@ -64,8 +65,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
         return _change(client, plan, raw_root, found)
     _warn_of_malformed(keys, raw_root)
     if not found and not plan.as_json:
-        example = f"register {''.join(plan.operands) or 'NAME'} HOST:PORT"
-        example += f" --prefix {root or repr(root)}" * (root != instances.PREFIX)
+        example = f"register {shlex.join(plan.operands) or 'NAME'} HOST:PORT"
+        example += f" --prefix {shlex.quote(root)}" * (root != instances.PREFIX)
         print_note(
             printable(f"no instances are registered below '{prefix}'; add one with: {example}")
         )

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 from binascii import a2b_base64
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -346,7 +347,8 @@ def _check_import(line: CommandLine) -> Iterator[str]:
         yield "--prune: requires --prefix PREFIX, which must not be empty"
     elif "--prune" in line.flags.switches and prefix[-1].isalnum():
         shown = printable(prefix, 80)
-        yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {shown}/"
+        fixed = shlex.quote(f"{shown}/")
+        yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {fixed}"
     if "--typed" in line.flags.switches and "--flatten" not in line.flags.switches:
         yield "--typed: requires --flatten"
     if "--exit-code" in line.flags.switches and "--dry-run" not in line.flags.switches:
@@ -357,7 +359,8 @@ def _check_import(line: CommandLine) -> Iterator[str]:
         yield from check_recipients(line)
     old = printable(given.get("strip-prefix", ""), 80)
     if old[-1:].isalnum() and prefix.endswith("/"):
-        yield f"--strip-prefix: would also match {old}2/x; write --strip-prefix {old}/"
+        fixed = shlex.quote(f"{old}/")
+        yield f"--strip-prefix: would also match {old}2/x; write --strip-prefix {fixed}"
 
 
 SUBCOMMANDS = {
