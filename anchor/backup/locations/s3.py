@@ -3,6 +3,9 @@
 A small object is created by one conditional request. A large one needs a multipart upload, which
 obstore cannot make conditional, so a check precedes it. So it does on servers that have no
 conditional writes. If two writers pass that check together, one complete object remains.
+
+obstore fails a whole page of a listing for one name with ``//`` (its issue 429). A listing skips
+such a name if that sorts before all the names that it needs, and otherwise reports it.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from obstore.exceptions import BaseError
+from obstore.exceptions import BaseError, InvalidPathError
 
 from anchor.backup.locations import s3_errors
 from anchor.backup.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
@@ -111,10 +114,13 @@ class S3Location:
     def top_level(self, *prefixes: str) -> Sequence[StoredObject] | None:
         """List these prefixes in one request that sends no segment's name.
 
-        Return None if a subdirectory has one of them.
+        Return None if a subdirectory has one of them, or if obstore rejects a name.
         """
         with self._translated():
-            listing = self._bucket.store.list_with_delimiter()
+            try:
+                listing = self._bucket.store.list_with_delimiter()
+            except InvalidPathError:
+                return None
         if any(name.startswith(prefixes) for name in listing["common_prefixes"]):
             return None
         return [
@@ -124,6 +130,18 @@ class S3Location:
         ]
 
     def _objects(self, directory: str, offset: str) -> Iterator[StoredObject]:
+        """List a directory, and skip the names that start with ``DIRECTORY//``."""
+        try:
+            for each in self._pages(directory, offset):
+                offset = each.name
+                yield each
+        except InvalidPathError:
+            if not directory:
+                raise
+            # Our names there start with a digit or a letter, which sort after the slash.
+            yield from self._pages(directory, max(offset, f"{directory}/0"))
+
+    def _pages(self, directory: str, offset: str) -> Iterator[StoredObject]:
         """List to the end. SeaweedFS 4.09 ends a listing of subdirectories after one page."""
         count = PAGE_SIZE
         while count >= PAGE_SIZE:

@@ -10,6 +10,7 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.backup.locations.interface import Problem
+from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
     from anchor.security.s3_config import S3Config
@@ -33,6 +34,11 @@ _CODES = {
     "ExpiredToken": (Problem.DENIED, "the credentials have expired; renew AWS_SESSION_TOKEN"),
     "InvalidToken": (Problem.DENIED, "the session token is invalid; check AWS_SESSION_TOKEN"),
     "RequestTimeTooSkewed": (Problem.DENIED, "the clocks differ too much; check this machine's"),
+    "InvalidObjectState": (
+        Problem.DENIED,
+        "the object is in an archival storage class, such as Glacier; restore it in S3 first",
+    ),
+    "KMS.DisabledException": (Problem.DOWN, "the KMS key is disabled; enable it"),
     "AuthorizationHeaderMalformed": _WRONG_REGION,
     "PermanentRedirect": _WRONG_REGION,
 }
@@ -53,7 +59,12 @@ _CAUSES = {  # of a request without a response; the first match counts
     "timed ?out": (Problem.DOWN, "the server does not respond"),
     "invalid (list|multipart) response|etag header": (Problem.DOWN, _NOT_S3),
     "invalid assumerole": (Problem.DOWN, "the response is not from an STS server"),
+    "error sending request|response body": (Problem.DOWN, "the connection to the server failed"),
 }
+_INVALID_NAME = re.compile(
+    r'Encountered object with invalid path: [\w ]*Path "(.*?)"(?: contained|: Encountered)',
+    re.DOTALL,
+)
 _LOCAL_FAULTS = {  # No server is involved. The patterns match the first line.
     r"Failed to read (?:EKS )?token file '(.*)': ([^(]*\w)": (
         r"cannot read the role's token file \1: \2"
@@ -77,10 +88,15 @@ def is_busy(error: BaseException) -> bool:
 def classify(error: BaseException, config: S3Config) -> tuple[Problem, str]:
     """Return the class of an error and its reason, which names the server and its error code."""
     text, status = str(error), http_status(error)
+    if match := _INVALID_NAME.match(text):
+        return Problem.DOWN, (
+            f"cannot list the object '{printable(match[1], 300)}', because its name has //, a part "
+            "that is . or .., or a control character; rename or delete it"
+        )
     for pattern, template in _LOCAL_FAULTS.items():
         if match := re.match(rf"Generic \w+ error: {pattern}", text):
             return Problem.DENIED, match.expand(template)
-    match = re.search(r"(?:<Code>|\(code: )([A-Za-z][A-Za-z0-9]{0,59})\b", text)
+    match = re.search(r"(?:<Code>|\(code: )([A-Za-z][A-Za-z0-9.]{0,59})\b", text)
     code = match[1] if match else ""
     problem, reason = _diagnose(text, status, code)
     if server := _credentials_server(text, config):
@@ -123,6 +139,8 @@ def _diagnose(text: str, status: int, code: str) -> tuple[Problem, str]:
         return _STATUSES.get(status, _DENIED)
     if status or code:
         return Problem.DOWN, "the request failed"
-    text = re.sub(r"https?://\S+", "", text).lower()  # a name could look like a cause
-    causes = (result for pattern, result in _CAUSES.items() if re.search(pattern, text))
-    return next(causes, (Problem.DOWN, "the connection to the server failed"))
+    text = re.sub(r"https?://\S+", "", text)  # a name could look like a cause
+    causes = (result for pattern, result in _CAUSES.items() if re.search(pattern, text.lower()))
+    # The first words are the library's own. What it quotes follows a punctuation mark.
+    summary = re.split(r"[^\w -]", re.sub(r"^Generic \w+ error: ", "", text), maxsplit=1)[0]
+    return next(causes, (Problem.DOWN, f"unexpected error of the S3 client: {summary.strip()}"))

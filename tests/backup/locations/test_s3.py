@@ -11,6 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from anchor.backup.locations import LocationError, Problem, open_location, s3_errors
+from anchor.backup.scheduled.listing import list_objects
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.s3_config import S3Config
 from tests.support.programs.seaweedfs import READER, WRITER, use_environment
@@ -72,6 +73,9 @@ def responses(monkeypatch):
         (301, "PermanentRedirect", Problem.DENIED, "set AWS_REGION"),
         (403, "SecondLevelDomainForbidden", Problem.DENIED, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST"),
         (403, "AccountProblem", Problem.DENIED, "responds with the error 403 AccountProblem"),
+        (403, "InvalidObjectState", Problem.DENIED, "restore it in S3"),
+        (400, "KMS.DisabledException", Problem.DOWN, "KMS key is disabled"),
+        (400, "KMS.ThrottlingException", Problem.DOWN, "the error 400 KMS.ThrottlingException)"),
         (503, "SlowDown", Problem.DOWN, "the error 503 SlowDown"),
     ],
 )
@@ -94,6 +98,28 @@ def test_a_404_with_an_error_code_does_not_blame_the_endpoint():
         Problem.MISSING,
         "no such object (http://127.0.0.1:1 responds with the error 404 NoSuchUpload)",
     )
+
+
+def test_an_unknown_error_is_not_called_a_failed_connection():
+    config = S3Config("http://127.0.0.1:1", "us-east-1", b"", {}, "")
+    error = OSError('Generic S3 error: Header is odd: "a-secret"\n\nDebug source: a-secret')
+    reason = "unexpected error of the S3 client: Header is odd (http://127.0.0.1:1)"
+    assert s3_errors.classify(error, config) == (Problem.DOWN, reason)
+
+
+@pytest.mark.parametrize("operation", ["read", "list"])
+@pytest.mark.parametrize("has_headers", [False, True])
+def test_a_lost_connection_is_called_one(monkeypatch, operation, has_headers):
+    def respond(_request):
+        if not has_headers:
+            raise ConnectionError
+        return 200, {"ETag": '"1"', "Content-Length": 100}, b"short"
+
+    monkeypatch.setattr("anchor.backup.locations.s3.RETRIES", 0)
+    with serving(respond) as server:
+        use_environment(monkeypatch, {"AWS_ENDPOINT_URL": server.origin, **WRITER})
+        reason = f"the connection to the server failed ({server.origin})"
+        assert failure("s3://bucket", operation) == (Problem.DOWN, reason)
 
 
 def test_web_server_is_recognized(responses):
@@ -205,6 +231,34 @@ def test_a_listing_of_backups_is_one_request_without_segments(mock_s3):
     mock_s3.objects = dict.fromkeys(("anchor-1", ".anchor-2", "segments/a/1", "gaps/a/1"), b"")
     assert [each.name for each in open_location("s3://bucket").list("anchor-")] == ["anchor-1"]
     assert mock_s3.listings == [[".anchor-2", "anchor-1"]]
+
+
+@pytest.mark.parametrize("name", ["a/b//c", "a/b/../c", "a/certificate\tc"])
+def test_an_object_that_stops_a_listing_is_named(mock_s3, name):
+    mock_s3.objects = {name: b""}
+    problem, reason = failure("s3://bucket/a", "list")
+    assert problem is Problem.DOWN  # A timeline that is denied would be skipped as another's.
+    assert f"the object {name!r}" in reason
+
+
+@pytest.mark.parametrize("stray", ["a//x", "a/logs//x", "a/segments/1//x", "a/timelines//x"])
+def test_a_doubled_slash_does_not_hide_backups_or_segments(mock_s3, stray):
+    names = {"anchor-": "anchor-1", "segments/1/": "segments/1/00", "timelines/": "timelines/0a"}
+    mock_s3.objects = dict.fromkeys([stray, *(f"a/{name}" for name in names.values())], b"")
+    location = open_location("s3://bucket/a")
+    for prefix, name in names.items():
+        assert [each.name for each in location.list(prefix)] == [name]
+        assert list(location.list(prefix, name)) == []
+
+
+def test_the_schedule_does_not_go_without_its_hidden_files(mock_s3):
+    """They sort before the doubled slash, so no page has them without it."""
+    mock_s3.objects = dict.fromkeys(("a/.anchor-1.then", "a/anchor-1", "a/logs//x"), b"")
+    location = open_location("s3://bucket/a")
+    assert [each.name for each in list_objects(location)] == [".anchor-1.then", "anchor-1"]
+    mock_s3.objects["a//x"] = b""
+    with pytest.raises(LocationError, match="the object 'a//x'"):
+        list_objects(location)
 
 
 @pytest.fixture

@@ -74,13 +74,17 @@ class MockS3:
     def _list(self, query):
         prefix, after = query.get("prefix", ""), query.get("start-after", "")
         keys = sorted(key for key in self.objects if key.startswith(prefix) and key > after)
-        keys = [key for key in keys if "delimiter" not in query or "/" not in key[len(prefix) :]]
+        nested = {key for key in keys if "delimiter" in query and "/" in key[len(prefix) :]}
+        directories = sorted({key[: key.index("/", len(prefix)) + 1] for key in nested})
+        keys = [key for key in keys if key not in nested]
         self.listings.append(keys)
         contents = "".join(
             f"<Contents><Key>{key}</Key><Size>{len(self.objects[key])}</Size>"
             "<LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
             for key in keys
         )
+        for directory in directories:
+            contents += f"<CommonPrefixes><Prefix>{directory}</Prefix></CommonPrefixes>"
         return 200, {}, f"<ListBucketResult>{contents}</ListBucketResult>".encode()
 
 
