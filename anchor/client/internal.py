@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from anchor.client.client import Client
     from anchor.client.config.blocking import Config
     from anchor.client.config.mirror import Mirror
+    from anchor.client.config.snapshot import ConfigSnapshot
     from anchor.client.core.operations import Operations
     from anchor.client.core.retry import TimeBudget
     from anchor.client.core.sessions import Session
@@ -123,6 +124,12 @@ def rejection_of(lock: Lock) -> Refused | None:
 def mirror_of(config: Config[Any]) -> Mirror[Any]:
     """Return the configuration's snapshots, including one that ``validate`` has rejected."""
     return config._mirror
+
+
+def expiring_names(snapshot: ConfigSnapshot[bytes]) -> list[bytes]:
+    """Return the names in a mirror's snapshot whose keys have a TTL or a lease."""
+    leaves = snapshot._tree.leaves
+    return [name for leaf in leaves for name, (_, _, expires) in leaf.items() if expires]
 
 
 def set_failing(registration: Registration, reason: str, output: str) -> None:

@@ -23,7 +23,7 @@ def test_every_version_keeps_its_contents_and_knows_its_differences(seed, monkey
                 builder.delete(key)
                 model.pop(key, None)
             else:
-                builder.put(key, (value, revision))
+                builder.put(key, (value, revision, False))
                 model[key] = value
         versions.append((builder.tree, model))
     for tree, model in versions:
@@ -37,8 +37,8 @@ def test_every_version_keeps_its_contents_and_knows_its_differences(seed, monkey
 def test_a_change_copies_and_compares_only_one_leaf():
     builder = TreeBuilder(EMPTY)
     for number in range(10_000):
-        builder.put(b"%05d" % number, (b"old", 1))
+        builder.put(b"%05d" % number, (b"old", 1, False))
     old, builder = builder.tree, TreeBuilder(builder.tree)
-    builder.put(b"05000", (b"new", 2))
+    builder.put(b"05000", (b"new", 2, False))
     assert sum(a is not b for a, b in zip(old.leaves, builder.tree.leaves, strict=True)) == 1
     assert list(builder.tree.changes_since(old)) == [{b"05000": b"new"}, {}]

@@ -201,11 +201,11 @@ class Source:
             return self._read_with_floor()
         snapshots = [mirror.snapshot() for mirror in self._mirrors]
         mirrored = dict(zip(self.prefixes, snapshots, strict=True))
-        may_have_lock = any(_LOCK_KEY.search(self.prefixes[0] + name) for name in snapshots[0])
-        if len(snapshots) == 1 and not may_have_lock:
-            return Input(snapshots[0].revision, mirrored)
-        # Each mirror is at a revision of its own, and none knows which keys expire. So they only
-        # tell whether anything has changed.
+        if len(snapshots) == 1:
+            expiring = (self.prefixes[0] + name for name in internal.expiring_names(snapshots[0]))
+            lock_keys = frozenset(filter(_LOCK_KEY.search, expiring))
+            return Input(snapshots[0].revision, mirrored, lock_keys=lock_keys)
+        # Each mirror is at a revision of its own, so they only tell whether anything has changed.
         if self._last is None or self._last.prefixes != mirrored:
             self._last = read_input(self._client, self.prefixes)
         return self._last

@@ -40,7 +40,7 @@ async def read_tree(
     await reader.start()
     builder = TreeBuilder(EMPTY)
     while (entry := await reader.next()) is not None:  # it yields between pages
-        builder.put(entry.key[len(prefix) :], (entry.value, entry.mod_revision))
+        builder.put(entry.key[len(prefix) :], (entry.value, entry.mod_revision, entry.expires))
     return builder.tree, reader.revision
 
 
@@ -102,7 +102,7 @@ class Follower:
                 if change.entry is None:
                     builder.delete(key)
                 else:
-                    builder.put(key, (change.entry.value, change.revision))
+                    builder.put(key, (change.entry.value, change.revision, change.entry.expires))
                 if not change.more:
                     mirror.advance(change.revision, builder.tree)
                     builder = None
@@ -187,7 +187,9 @@ class Prober:
         return page.revision < revision or not all(self._has(tree, listed) for listed in older)
 
     def _has(self, tree: Tree, listed: ListedKey) -> bool:
-        value, mod_revision = tree.get(listed.key[len(self._mirror.raw_prefix) :]) or (b"", None)
+        if (record := tree.get(listed.key[len(self._mirror.raw_prefix) :])) is None:
+            return False
+        value, mod_revision, _ = record
         return (len(value), mod_revision) == (listed.size_bytes, listed.mod_revision)
 
     async def _matches(self, tree: Tree, page: KeyPage) -> bool:

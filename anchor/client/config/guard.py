@@ -71,7 +71,7 @@ class Decryptor:
             return stored
         builder = TreeBuilder(tree)
         for name, plain in secrets.items():
-            builder.put(name, (plain, stored.revision))
+            builder.put(name, (plain, stored.revision, False))
         return ConfigSnapshot(mirror.prefix, builder.tree, stored.revision)
 
 
@@ -234,7 +234,7 @@ class Guard(Generic[K]):
             return None
         builder = TreeBuilder(EMPTY)
         for name, value in values.items():
-            builder.put(name, (value, revision))
+            builder.put(name, (value, revision, False))
         return ConfigSnapshot(self.prefix, builder.tree, revision)
 
     async def _save(self, mirror: Mirror[K], snapshot: ConfigSnapshot[K]) -> None:

@@ -81,8 +81,8 @@ class ConfigUpdate(Generic[K]):
 
 MAX_LEAF_KEYS = 512
 
-Record: TypeAlias = tuple[bytes, int]
-"""A value and its ``mod_revision``."""
+Record: TypeAlias = tuple[bytes, int, bool]
+"""A value, its ``mod_revision``, and whether it is known to expire."""
 
 
 class Tree:
@@ -114,7 +114,7 @@ class Tree:
             if id(leaf) not in shared:
                 yield {
                     key: value
-                    for key, (value, _) in leaf.items()
+                    for key, (value, _, _) in leaf.items()
                     if (before := old.get(key)) is None or before[0] != value
                 }
         for leaf in old.leaves:

@@ -59,6 +59,15 @@ def test_only_settings_are_left_in_a_mirror_and_in_the_history(fleet):
     assert read_input(fleet.client, prefixes, keys.revision).settings.keys == expected
 
 
+def test_a_mirror_with_locks_is_read_without_a_request(fleet, monkeypatch):
+    source = Source(fleet.client, [fleet.prefix.encode()], lambda: None, print)
+    with contextlib.closing(source), coordination(fleet):
+        monkeypatch.setattr(fleet.client, "items", lambda *_, **__: pytest.fail("it was reread"))
+        assert source.read().settings.keys == {b"v": b"one"}
+        fleet.put("two")
+        eventually("the mirror has it", lambda: source.read().settings.keys == {b"v": b"two"})
+
+
 def test_variables_omit_them_and_other_formats_do_not(fleet):
     sync = "sync", fleet.prefix, "--to=-", "--once"
     with coordination(fleet):
