@@ -9,19 +9,18 @@ from __future__ import annotations
 import os
 import re
 from base64 import b64decode, b64encode
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from functools import cache
 from io import BytesIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.errors import DecryptionError
+from anchor.conventions.files import KEEP_BYTES, read_text
 from anchor.conventions.text import ENCRYPTION_MARKER, check_whole_word, is_encrypted, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_MAX_KEY_FILE_BYTES = 1 << 20
 _AGE_IDENTITY_PREFIX = "AGE-SECRET-KEY-1"
 _SSH_IDENTITY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]+-----", re.DOTALL)
 # What >> makes of a file without a final newline. A comment may also mention a key on purpose.
@@ -112,13 +111,9 @@ def digest_key(identity: Path | None) -> bytes:
 def read_key_file(path: Path) -> list[str]:
     """Return all lines of a file of keys, without comments and padding. Raises ValueError."""
     try:
-        with path.open("rb") as file:
-            content = file.read(_MAX_KEY_FILE_BYTES)
+        lines = read_text(path, KEEP_BYTES).splitlines()
     except OSError as error:
         raise ValueError(f"cannot read it: {error.strerror}") from None
-    if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or b"\0" in content[:2]:
-        raise ValueError("the file is in UTF-16; save it as UTF-8")
-    lines = content.decode("utf-8-sig", "replace").splitlines()
     keys = [line.partition("#")[0].strip() for line in lines]
     for number, line in enumerate(lines, 1):
         joined = _JOINED_RECIPIENT.search(line)

@@ -2,6 +2,7 @@
 
 - Syntax: ``addresses``, ``durations``, ``points`` in history, ``key_paths`` in URLs, and the
   ``messages`` of writes.
+- Input: ``files`` reads and decodes a user's file.
 - Output: ``text``, ``units``, ``json_fields`` and the ``warning_limiter``.
 - Numbers and errors in the APIs: ``revisions``, ``numeric_id``, ``defaults`` and ``effects``.
 - Cluster rules: ``quorum`` counts tolerated failures, and ``client_limits`` shares out a limit.

@@ -10,7 +10,8 @@ import re
 import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.conventions.text import ENCRYPTION_MARKER, printable
+from anchor.conventions.files import KEEP_BYTES, decode, encode_like, is_wide
+from anchor.conventions.text import ENCRYPTED_PREFIX, UTF_16_PREFIX, printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -30,26 +31,26 @@ class Occurrence(NamedTuple):
 
 
 def find_values(content: bytes) -> Iterator[Occurrence]:
-    """Yield the encrypted values of a file. Raises UnicodeError for damaged UTF-16."""
-    return _occurrences(content.decode(_encoding(content)))
+    """Yield the encrypted values of a file. Raises ValueError if they cannot be read."""
+    return _occurrences(_text_of(content))
 
 
 def replace_values(content: bytes, convert: Callable[[Occurrence], bytes]) -> bytes:
-    """Return the file with each encrypted value converted. Raises UnicodeError likewise."""
-    encoding = _encoding(content)
-    text = content.decode(encoding)
+    """Return the file with each encrypted value converted. Raises ValueError likewise."""
+    text = _text_of(content)
     occurrences = _occurrences(text)
-    text = _VALUE.sub(lambda _: convert(next(occurrences)).decode("latin-1"), text)
-    return text.encode(encoding)
+    text = _VALUE.sub(lambda _: convert(next(occurrences)).decode(errors=KEEP_BYTES), text)
+    return encode_like(text, content)
 
 
-def _encoding(content: bytes) -> str:
-    """Return an encoding in which the values are readable, and which preserves all other bytes."""
-    for encoding in ("utf-16-le", "utf-16-be"):
-        offset = content.find(ENCRYPTION_MARKER.decode().encode(encoding))
-        if offset >= 0 and offset % 2 == 0:
-            return encoding
-    return "latin-1"
+def _text_of(content: bytes) -> str:
+    # Such a value would keep its old recipients unnoticed. PowerShell's >> appends UTF-16.
+    if (ENCRYPTED_PREFIX if is_wide(content) else UTF_16_PREFIX) in content:
+        raise ValueError("the file mixes UTF-8 and UTF-16; save all of it as UTF-8")
+    try:
+        return decode(content, KEEP_BYTES)
+    except OSError as error:
+        raise ValueError(error.strerror) from None
 
 
 def _occurrences(text: str) -> Iterator[Occurrence]:

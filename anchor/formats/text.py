@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import TYPE_CHECKING
 
+from anchor.conventions.files import is_wide
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -26,23 +27,11 @@ def as_utf8(head: bytes, rest: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]
     Classic Mac line endings become newlines. Raises ImportFormatError, also while iterating.
     """
     chunks = chain((head,), rest)
-    encoding = wide_encoding(head)
-    converted = chunks if encoding is None else _transcode(chunks, encoding)
+    converted = _transcode(chunks, json.detect_encoding(head)) if is_wide(head) else chunks
     head = next(converted, b"").removeprefix(codecs.BOM_UTF8)
     if b"\r" in head[:-1] and b"\n" not in head:
         return head.replace(b"\r", b"\n"), (chunk.replace(b"\r", b"\n") for chunk in converted)
     return head, converted
-
-
-def wide_encoding(head: bytes) -> str | None:
-    """Return the codec of a file that starts like this, if that is UTF-16 or UTF-32."""
-    if head.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        return "utf-32"
-    if head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "utf-16"
-    if is_utf_16(head[:64]):
-        return "utf-16-le" if head[1:64:2].count(0) > head[:64:2].count(0) else "utf-16-be"
-    return None
 
 
 def _transcode(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
@@ -204,11 +193,3 @@ def sections_error(line: str, number: int) -> ImportFormatError:
         f"line {number}: the section [{section}] could be TOML or INI, which read quotes "
         "differently; pass --format toml or --format ini, and --flatten"
     )
-
-
-def is_utf_16(text: bytes) -> bool:
-    """Return whether the text looks like UTF-16, which Windows editors call "Unicode"."""
-    if text.startswith((b"\xff\xfe", b"\xfe\xff")):
-        return True
-    # Without a BOM: one byte of most characters is zero, but never two bytes in a row.
-    return 0 < len(text) <= 4 * text.count(b"\0") and b"\0\0" not in text

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.files import read_text
+
 if TYPE_CHECKING:
     from pathlib import Path
 
@@ -16,7 +18,7 @@ def read_admin_hash(path: Path | None) -> bytes:
         return b""
     hint = "copy it from the directory that secure new created"
     try:
-        token_hash = bytes.fromhex(path.read_text("ascii"))
+        token_hash = bytes.fromhex(read_text(path, "replace"))
     except FileNotFoundError:
         return b""
     except OSError as error:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography import x509
 
+from anchor.conventions.files import read_bytes, read_pem
 from anchor.security import names
 from anchor.security.certificates import (
     CERTIFICATE_DAYS,
@@ -77,9 +78,9 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
         new_files[subdirectory] = _certificate_files(
             ca, ca.for_node(node_id, hosts), names.NODE_FILES
         )
-        new_files[subdirectory][names.ADMIN_HASH_FILE] = (
+        new_files[subdirectory][names.ADMIN_HASH_FILE] = read_bytes(
             directory / names.ADMIN_HASH_FILE
-        ).read_bytes()
+        )
     for user in users:
         pair = ca.for_user(user)
         new_files[directory / f"user-{escape_name(user)}"] = _certificate_files(
@@ -98,7 +99,7 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
 
 def _with_more_hosts(ca: CertificateAuthority, old: Path, hosts: Iterable[str]) -> KeyPair:
     pair = _renewed(ca, old, hosts)
-    if _alternative_names(pair.certificate) == _alternative_names(old.read_bytes()):
+    if _alternative_names(pair.certificate) == _alternative_names(read_pem(old)):
         raise PkiError(
             f"{old.parent} already exists, and has these names; "
             f"renew it with secure renew {quote(str(old.parent.parent))}"
@@ -128,7 +129,7 @@ def renew(directory: Path) -> list[Path]:
 
 def _renewed(ca: CertificateAuthority, old: Path, hosts: Iterable[str] = ()) -> KeyPair:
     try:
-        return renew_certificate(ca, old.read_bytes(), hosts)
+        return renew_certificate(ca, read_pem(old), hosts)
     except ValueError as error:
         message = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
         raise PkiError(message) from None
@@ -169,7 +170,7 @@ def _certificate_files(ca: CertificateAuthority, pair: KeyPair, files: tuple[str
 def _load_ca(directory: Path) -> CertificateAuthority:
     paths = directory / names.CA_FILE, directory / names.CA_KEY_FILE
     try:
-        ca = CertificateAuthority.load(KeyPair(*(path.read_bytes() for path in paths)))
+        ca = CertificateAuthority.load(KeyPair(*map(read_pem, paths)))
         ca.check_intact(_certificates_below(directory))
     except FileNotFoundError as error:
         raise PkiError(f"{error.filename} is missing; use the output of secure new") from None
@@ -188,7 +189,7 @@ def _certificates_below(directory: Path) -> Iterator[x509.Certificate]:
     """Yield the readable certificates in the subdirectories."""
     for path in directory.glob("*/*.crt"):
         with suppress(OSError, ValueError, *DECODING_ERRORS):
-            yield x509.load_pem_x509_certificate(path.read_bytes())
+            yield x509.load_pem_x509_certificate(read_pem(path))
 
 
 def ca_expiry_warning(directory: Path) -> str:

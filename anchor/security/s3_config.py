@@ -7,9 +7,10 @@ obscurely on any other machine. That source of credentials must therefore be req
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
+
+from anchor.conventions.files import read_pem
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -63,7 +64,7 @@ def _ca_bundle(values: Mapping[str, str]) -> bytes:
     if not (path := values.get("AWS_CA_BUNDLE")):
         return b""
     try:
-        content = Path(path).read_bytes()
+        content = read_pem(path)
     except OSError as error:
         raise ValueError(f"cannot read AWS_CA_BUNDLE={path}: {error.strerror}") from None
     if b"-----BEGIN CERTIFICATE-----" not in content:

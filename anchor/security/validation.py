@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from shlex import quote
 from typing import TYPE_CHECKING, NoReturn
 
+from anchor.conventions.files import check_for_openssl, read_pem
 from anchor.security.expiry import (
     PEM_CERTIFICATE,
     ChainCertificate,
@@ -90,7 +91,7 @@ def validate(files: TlsFiles, *, is_peer: bool) -> ValidFiles:
 
 
 def _validate(files: TlsFiles, *, is_peer: bool) -> ValidFiles:
-    ca_pem = _read_text(files.ca)
+    ca_pem = _read_text(files.ca, is_loaded_by_path=False)
     bundles = {files.certificate: _read_text(files.certificate), files.ca: ca_pem}
     _check_key_mode(files.key)
     create_context(files, ca_pem, ssl.PROTOCOL_TLS_SERVER)  # names a malformed file
@@ -135,12 +136,14 @@ def _check_key_mode(key: Path) -> None:
         reject(key, f"every user on this machine can read it; {hint}")
 
 
-def _read_text(path: Path) -> str:
+def _read_text(path: Path, *, is_loaded_by_path: bool = True) -> str:
     try:
-        # Non-ASCII text can only be a comment, which commercial CAs often add.
-        return path.read_text(encoding="ascii", errors="backslashreplace")
+        if is_loaded_by_path:
+            check_for_openssl(path)
+        return read_pem(path).decode()
     except OSError as error:
-        reject(path, f"cannot be read: {(error.strerror or str(error)).lower()}")
+        reason = error.strerror or str(error)
+        reject(path, f"cannot be read: {reason[:1].lower()}{reason[1:]}")
 
 
 def create_context(
@@ -286,7 +289,7 @@ def preload_chain(
     Without preloading, OpenSSL builds the chain and verifies its signatures in every handshake,
     which is a quarter of the handshake's cost.
     """
-    leaf = certificate.read_text(encoding="ascii", errors="replace")
+    leaf = read_pem(certificate).decode()
     if leaf.count(_PEM_HEADER) != 1 or sys.platform != "linux":
         return  # the file already has the chain, or there is no memfd (macOS)
     issuers = _issuers(context, fields)

@@ -12,6 +12,8 @@ import ssl
 from contextlib import suppress
 from pathlib import Path
 
+from anchor.conventions.files import read_pem
+
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
 _VERSION_TAG, _EXTENSIONS_TAG, _KEY_ID_TAG = 0xA0, 0xA3, 0x80
 _ISSUER, _SUBJECT = 2, 4  # positions in TBSCertificate, after the optional version
@@ -76,7 +78,7 @@ def _is_issuer(ca: bytes, der: bytes) -> bool:
 
 
 def _certificates_in(file: Path) -> list[bytes]:
-    return [base64.b64decode(block) for block in _PEM.findall(file.read_bytes())]
+    return [base64.b64decode(block) for block in _PEM.findall(read_pem(file))]
 
 
 def _extension(der: bytes, wanted: bytes) -> bytes | None:

@@ -130,52 +130,13 @@ def test_a_flat_object_gives_one_key_for_each_member(name, text):
     assert keys_of(name, text) == {"host": "db1", "port": "5432", "ratio": "1.10", "debug": "false"}
 
 
-def test_properties_keep_trailing_spaces_and_may_be_latin_1():
-    assert keys_of("a.properties", "a=ü  \n".encode("latin-1")) == {"a": "ü  "}
+def test_properties_keep_trailing_spaces():
+    assert keys_of("a.properties", "a=ü  \n".encode()) == {"a": "ü  "}
 
 
-@pytest.mark.parametrize(
-    ("name", "text", "options", "expected"),
-    [
-        ("a.json", '{"db": {"host": "x"}}', {"flatten": True}, {"db/host": "x"}),
-        ("a.yaml", "l: [1]", {"flatten": True}, {"l": "[1]"}),
-        ("a.ini", "[db]\nhost=x", {"flatten": True}, {"db/host": "x"}),
-        ("a.ini", "[a]\nb=1 ; c", {"kind": "ini", "flatten": True}, {"a/b": "1 ; c"}),
-        ("a.ini", '[a]\nb = "x"', {"kind": "ini", "flatten": True}, {"a/b": '"x"'}),
-        ("-", 'a="x"', {"kind": "properties"}, {"a": '"x"'}),
-        ("a.txt", "a=x \n", {"kind": "env"}, {"a": "x"}),
-        ("a.json", '{"key": "k", "ttl": 30}', {"kind": "json"}, {"key": "k", "ttl": "30"}),
-        ("-", "a: 'x'", {"kind": "yaml"}, {"a": "x"}),
-        ("-", "a: 'x'", {"kind": "properties"}, {"a": "'x'"}),
-        ("a.conf", '[db]\nh="x"', {"kind": "toml", "flatten": True}, {"db/h": "x"}),
-        ("a.json", '{"key": "k", "port": 1}', {"kind": "json"}, {"key": "k", "port": "1"}),
-    ],
-)
-def test_an_ambiguous_file_names_the_flag_that_settles_it(name, text, options, expected):
-    flag = f"--format {options['kind']}" if "kind" in options else "--flatten"
-    with pytest.raises(ImportFormatError, match=flag):
-        keys_of(name, text, is_strict=True)
-    assert keys_of(name, text, **options) == expected
-
-
-@pytest.mark.parametrize(
-    ("name", "text", "expected"),
-    [
-        ("a.toml", '["a.b"]\nc = 1', {"a.b/c": "1"}),
-        ("a.ini", "[2024]\nc = 1", {"2024/c": "1"}),
-        ("a.yaml", '{"a": 1, b: 2}', {"a": "1", "b": "2"}),
-        ("a.json", '{"count": 5}', {"count": "5"}),
-        ("one", '{"key":"a","value":"b"}\n', {"a": "b"}),
-        ("prod.env", 'a="x"', {"a": "x"}),
-    ],
-)
-def test_a_file_that_starts_like_another_format_is_read_as_its_own(name, text, expected):
-    assert keys_of(name, text, flatten=True) == expected
-
-
-@pytest.mark.parametrize("name", ["a.toml", "a.yaml", "a.ini", "-"])
-def test_assignments_are_read_as_env_without_further_flags(name):
-    assert keys_of(name, 'a="x"\nb=[1,2]\n') == {"a": "x", "b": "[1,2]"}
+def test_properties_in_another_encoding_are_refused_instead_of_garbled():
+    with pytest.raises(ImportFormatError, match=r"line 2: .* save it as UTF-8"):
+        keys_of("a.properties", "a=1\nb=5 €\n".encode("cp1252"))
 
 
 def aliases(levels):

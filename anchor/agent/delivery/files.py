@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.agent.delivery.target import DeliveryError
+from anchor.conventions.files import MAX_WRITTEN_BYTES, read_bytes
 from anchor.conventions.text import printable
 from anchor.formats.keys import Keys, RenderError
 from anchor.formats.writers import content_of
@@ -127,7 +128,8 @@ class Destination:
         path = self._path_of(name)
         if (status := _status_of(path)) is None:
             return None
-        return File(path.read_bytes(), stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
+        data = read_bytes(path, MAX_WRITTEN_BYTES)
+        return File(data, stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
 
     def mode_of(self, name: str) -> int:
         """Return a file's present mode, or 0 if no regular file has that name."""

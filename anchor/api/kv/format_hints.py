@@ -9,7 +9,7 @@ import json
 import re
 from typing import Self
 
-from anchor.formats.text import is_utf_16
+from anchor.conventions.files import is_wide
 
 
 class ImportHint(str):
@@ -74,7 +74,7 @@ def hint_for_text(line: bytes) -> str:
     for magic, hint in _BINARY_FORMATS:
         if line.startswith(magic):
             return hint
-    if is_utf_16(line):
+    if is_wide(line) and b"\0\0\0" not in line:
         return _UTF_16
     if b"\0" in line:
         return _NOT_TEXT

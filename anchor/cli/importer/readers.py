@@ -132,16 +132,14 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     elif kind in ENV_FORMATS:
         converted = last_values(read_env(chunks, name, kind), findings)
     elif kind.startswith("ini"):
-        text = _whole_text(chunks, findings)
+        text = _whole_text(chunks)
         reader = IniReader(text, kind if is_named else "", name, findings)
         converted = convert_trees("ini", lambda: [reader.read()], flatten=flatten)
         return ImportSource(_in_chunks(converted, size), findings, "value")
     elif kind == "properties":
-        converted = last_values(
-            read_properties(_whole_text(chunks, findings, may_be_latin_1=True), documents), findings
-        )
+        converted = last_values(read_properties(_whole_text(chunks), documents), findings)
     else:
-        text = _whole_text(chunks, findings)
+        text = _whole_text(chunks)
         converted = convert_document(kind, text, flatten=flatten, documents=documents)
         return ImportSource(_in_chunks(converted, size), findings, "value")
     return ImportSource(_in_chunks(converted, size), findings)
@@ -154,7 +152,7 @@ def read_typed(
     head, findings = file.read(max(size, _MIN_HEAD_BYTES)), Findings()
     reject_binary(head)
     head, rest = as_utf8(head, iter(lambda: file.read(size), b""))
-    text = _whole_text(chain([head], rest), findings)
+    text = _whole_text(chain([head], rest))
     kind = kind or _format_in_name(name) or _document_format(text, name)
     if kind not in TYPED_FORMATS:
         raise ImportFormatError(
@@ -264,19 +262,14 @@ def _without_json_extensions(
     return plain[: len(head)], (plain[at : at + size] for at in range(0, len(plain), size))
 
 
-def _whole_text(
-    chunks: Iterator[bytes], findings: Findings, *, may_be_latin_1: bool = False
-) -> str:
+def _whole_text(chunks: Iterator[bytes]) -> str:
     content, _ = _peek(chunks)
     if len(content) > MAX_BYTES:
         raise ImportFormatError(f"the file exceeds {MAX_BYTES >> 20} MiB; convert it to JSON lines")
     try:
         return content.decode()
     except UnicodeDecodeError as error:
-        if not may_be_latin_1:
-            return decode_line(content, content.count(b"\n", 0, error.start) + 1)  # which raises
-    findings.warn("the file is not UTF-8, so it was read as ISO 8859-1, as Java reads it")
-    return content.decode("latin-1")
+        return decode_line(content, content.count(b"\n", 0, error.start) + 1)  # which raises
 
 
 def _may_be_one_object(head: str) -> bool:

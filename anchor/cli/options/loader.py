@@ -23,6 +23,7 @@ from anchor.cli.options.options import (
     SUBCOMMAND_OPTIONS,
 )
 from anchor.cli.options.value_types import without_secrets
+from anchor.conventions.files import KEEP_BYTES, read_text
 from anchor.conventions.text import printable
 from anchor.system import failpoints
 
@@ -214,18 +215,17 @@ def load_table(path: Path, label: str, problems: list[str]) -> dict[str, object]
     import tomllib  # noqa: PLC0415 - rarely needed; keeps start-up fast
 
     try:
-        content = path.read_bytes()
+        text = read_text(path, KEEP_BYTES)
     except OSError as error:
         problems.append(f"{label}: cannot read the file: {error.strerror or error}")
         return None
     try:
-        # Tolerate a byte order mark, and comments in another encoding.
-        return tomllib.loads(content.decode("utf-8-sig", "surrogateescape"))
+        return tomllib.loads(text)
     except (ValueError, RecursionError) as error:
         from anchor.cli.options.toml_hints import toml_hint  # noqa: PLC0415 - only needed on errors
 
         reason = str(error).replace("Cannot overwrite a value", "duplicate key")
-        hint = toml_hint(content, reason)
+        hint = toml_hint(text, reason)
         message = printable(reason, 200) + (f"; {printable(hint, 200)}" if hint else "")
         problems.append(f"{label}: invalid TOML: {message}")
         return None

@@ -5,9 +5,7 @@ from __future__ import annotations
 import re
 
 from anchor.api.kv.format_hints import OLD_MAC
-from anchor.formats.text import is_utf_16
 
-_UTF_16 = "the file is UTF-16; save it as UTF-8"
 _JSON = 'the file is JSON; write one setting per line, such as id = "node1"'
 # Patterns for the line that failed to parse, with their hints. The first match wins.
 _HINTS = (
@@ -27,11 +25,8 @@ _SWITCHES = {"yes": "true", "on": "true", "no": "false", "off": "false"}
 _SWITCHES |= {"true": "true", "false": "false"}  # for True and FALSE; the lookup is in lower case
 
 
-def toml_hint(content: bytes, error_message: str) -> str:
+def toml_hint(text: str, error_message: str) -> str:
     """Return a hint for the parser's error message, or "" if none applies."""
-    if is_utf_16(content):
-        return _UTF_16
-    text = content.decode("utf-8-sig", "replace")
     if text.lstrip().startswith("{"):
         return _JSON
     if "\r" in text.replace("\r\n", ""):

@@ -10,6 +10,9 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.serve.systemd import read_optional
+from anchor.cli.terminal.errors import print_error
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -19,6 +22,15 @@ CA_VARIABLE = "AWS_CA_BUNDLE"
 _HEADER = "# Credentials and settings for S3. After a change, run: systemctl restart anchor\n"
 _ASSIGNMENT = re.compile(r"\s*(\w+)\s*=\s*(.*?)\s*")
 _SPECIAL = r'(["\\`$])'  # within double quotes (systemd.exec(5))
+
+
+def warn_of_ignored_line(path: Path) -> None:
+    """Name the first line that is written for a shell, or as in ``~/.aws/credentials``."""
+    text = read_optional(path)
+    if match := re.search(r"^[ \t]*(export\s|aws_)", text, re.MULTILINE):
+        line = text.count("\n", 0, match.start()) + 1
+        advice = "write AWS_NAME=value, in capitals and without export"
+        print_error(f"warning: {path}: line {line} has no effect; {advice}")
 
 
 def variables_in(text: str) -> dict[str, str]:
@@ -38,10 +50,11 @@ def updated(text: str, environ: Mapping[str, str]) -> str:
     changes = {name: value for name, value in changes.items() if value != current.get(name, "")}
     if not changes:
         return text
+    newline = "\r\n" if "\r\n" in text else "\n"
     lines = (text or _HEADER).splitlines()
     lines = [line for line in lines if changes.keys().isdisjoint(variables_in(line))]
     lines += [f"{name}={_quoted(value)}" for name, value in sorted(changes.items()) if value]
-    return "".join(f"{line}\n" for line in lines)
+    return "".join(line + newline for line in lines)
 
 
 def _quoted(value: str) -> str:

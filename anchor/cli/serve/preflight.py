@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.options.options import INSECURE_VARIABLE
 from anchor.cli.terminal.errors import StartError
+from anchor.conventions.files import read_bytes
 from anchor.conventions.text import printable
 from anchor.security.tls_marker import requires_tls
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, S3_SCHEME, join_address
@@ -220,7 +221,7 @@ def check_witness_files(settings: Settings) -> None:
     ):
         try:
             if path is not None:
-                path.open("rb").close()
+                read_bytes(path)
         except OSError as error:
             reason = f"cannot read the file: {error.strerror}"
             raise StartError(f"{flag} {printable(str(path))}: {reason}") from None

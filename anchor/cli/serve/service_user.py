@@ -86,9 +86,7 @@ def _installed() -> _Service | None:
         user = pwd.getpwnam(unit["User"])
     except (StartError, KeyError):  # systemd is not running, or the unit has no permanent user
         return None
-    directory = DATA_DIRECTORY
-    with suppress(OSError, ValueError, KeyError):
-        directory = Path(str(settings_file.parse_settings(SETTINGS_FILE.read_text())["dir"]))
+    directory = Path(str(settings_file.read(SETTINGS_FILE).get("dir", DATA_DIRECTORY)))
     groups = f"{unit['Group']} {unit['SupplementaryGroups']}".split()
     is_started = unit["SubState"] in {"start", "running", "auto-restart"}
     return _Service(user, groups, directory, is_started)
@@ -107,8 +105,8 @@ def _acting_as(service: _Service) -> Iterator[None]:
 def _load_aws_variables() -> None:
     """Take all of the service's variables or none, so that its keys go only to its own server."""
     if not any(name.startswith("AWS_") for name in os.environ):
-        with suppress(OSError):
-            os.environ.update(aws_file.variables_in(AWS_FILE.read_text()))
+        aws_file.warn_of_ignored_line(AWS_FILE)
+        os.environ.update(aws_file.variables_in(systemd.read_optional(AWS_FILE)))
 
 
 def _is_denied(path: Path, mode: int) -> bool:

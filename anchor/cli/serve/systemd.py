@@ -17,7 +17,8 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.terminal.errors import StartError
+from anchor.cli.terminal.errors import StartError, describe_file_error
+from anchor.conventions.files import KEEP_BYTES, read_text
 from anchor.system import accounts
 from anchor.system.interpreter import is_standalone
 
@@ -58,6 +59,16 @@ _CACHE_ADVICE = (
     f"'mkdir /opt/anchor-cache && echo /opt/anchor-cache {CACHE} none bind,nofail >>/etc/fstab "
     f"&& mount {CACHE}'"
 )
+
+
+def read_optional(path: Path) -> str:
+    """Return a file of the service, or "" only if it does not exist. Raises StartError."""
+    try:
+        return read_text(path, KEEP_BYTES)
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise StartError(describe_file_error(error)) from None
 
 
 def check(subcommand: str) -> None:

@@ -28,6 +28,7 @@ from anchor.client.errors import (
 )
 from anchor.client.history.reader import log_reader
 from anchor.client.http.responses import is_transient
+from anchor.conventions.files import MAX_WRITTEN_BYTES, read_bytes
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration
 
@@ -141,7 +142,7 @@ class CacheFile:
         if not (stat.S_ISREG(status.st_mode) and _is_private(status)):
             raise CacheError("it must be a regular file that only this user can write")
         try:
-            fields = json.loads(self.path.read_bytes())
+            fields = json.loads(read_bytes(self.path, MAX_WRITTEN_BYTES))
             if fields["prefixes"] != self._prefix_names():
                 raise CacheError("it is for other prefixes; give each program its own file")
             values = {_bytes(name): _bytes(text) for name, text in fields[self.section].items()}

@@ -27,6 +27,7 @@ from anchor.client.http.connections import READINESS, NotSent, connecting, excha
 from anchor.client.http.endpoints import host_and_port
 from anchor.client.http.token_command import shared_command
 from anchor.client.http.token_file import TokenFile, check_token, describe_read_failure
+from anchor.conventions.files import check_for_openssl, read_bytes
 from anchor.security import names
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.security.tokens import PLAINTEXT_PREFIX
@@ -117,13 +118,15 @@ class Credentials:
     def _current_context(self) -> ssl.SSLContext:
         try:
             mtimes = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - runs for every connection
+            if self._cached is None or self._cached[0] != mtimes:
+                self._cached = mtimes, self._create_context()
         except OSError as error:
             raise BadCredentials(f"{error.filename}: {describe_read_failure(error)}") from None
-        if self._cached is None or self._cached[0] != mtimes:
-            self._cached = mtimes, self._create_context()
         return self._cached[1]
 
     def _create_context(self) -> ssl.SSLContext:
+        for file in self._files:
+            check_for_openssl(file)
         try:
             context = ssl.create_default_context(cafile=self._ca_file or None)
         except (ssl.SSLError, OSError) as error:
@@ -282,7 +285,7 @@ def is_not_tls(error: OSError) -> bool:
 
 def _same_content(one: StrPath, other: StrPath) -> bool:
     try:
-        return Path(one).read_bytes() == Path(other).read_bytes()
+        return Path(one).is_file() and read_bytes(one) == read_bytes(other)  # A pipe is read once.
     except OSError:
         return False
 

@@ -39,6 +39,7 @@ from anchor.client.errors import (
 from anchor.client.http.connections import NotResolved
 from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 from anchor.client.http.token_file import ConnectionToken, check_token
+from anchor.conventions.files import decode
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -185,7 +186,7 @@ def run_command(command: str) -> str:
         )
     if process.returncode:
         raise BadCredentials(f"the token command failed with exit code {process.returncode}")
-    token = output.decode("ascii", "replace").strip()
+    token = decode(output, "replace").strip()
     if not token:
         raise BadCredentials("the token command printed nothing")
     check_token(token, "the token command's output")

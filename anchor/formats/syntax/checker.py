@@ -124,13 +124,12 @@ def outline_of(syntax: str | None, value: bytes) -> Outline:
     """Parse a value, whose format is a result of ``syntax_of``."""
     if syntax is None:
         return Outline()
-    is_utf_16 = value.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    encoding, value = "UTF-16" if is_utf_16 else "UTF-8", value.removeprefix(codecs.BOM_UTF8)
+    encoding = json.detect_encoding(value)
     try:
         text = value.decode(encoding).replace("\r\n", "\n")
     except UnicodeDecodeError as error:
-        before = value[: error.start].decode(encoding, "replace")
-        message = f"found a byte that is not {encoding}"
+        before = error.object[: error.start].decode(encoding, "replace")
+        message = f"found a byte that is not {encoding.upper().removesuffix('-SIG')}"
         return Outline(_error_at(before, len(before), syntax, message))
     try:
         return {"JSON": _json_outline, "YAML": _yaml_outline, "TOML": _toml_outline}[syntax](text)

@@ -20,7 +20,7 @@ def explain(error: yaml.MarkedYAMLError, text: str) -> tuple[int, int, str]:
     """Return the line and the column, both from 1, and the cause of an error in ``text``."""
     mark, context = error.problem_mark, error.context_mark
     line, column = (mark.line, mark.column) if mark else (0, 0)
-    lines = _LINE_BREAK.split(text.removeprefix("\ufeff"))
+    lines = _LINE_BREAK.split(text)
     if line >= len(lines):  # The parser adds a final line break.
         line, column = len(lines) - 1, len(lines[-1])
     if cause := {"\t": _TAB, "\xa0": NO_BREAK_SPACE}.get(lines[line][column : column + 1]):

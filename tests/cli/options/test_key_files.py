@@ -65,13 +65,11 @@ def test_a_joined_key_is_no_error_once_it_has_its_own_line_too(file):
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
-def test_the_error_for_utf_16_names_the_encoding(file, encoding):
+def test_key_files_may_be_in_utf_16(file, encoding):
     file.write_text(PUBLIC, encoding=encoding)
-    with pytest.raises(ValueError, match="UTF-16"):
-        value_types.recipients_file(str(file))
+    assert value_types.recipients_file(str(file)) == (PUBLIC,)
     file.write_text(PRIVATE, encoding=encoding)
-    with pytest.raises(DecryptionError, match="UTF-16"):
-        decrypt("k", encrypt(b"pw", [PUBLIC]), file)
+    assert decrypt("k", encrypt(b"pw", [PUBLIC]), file) == b"pw"
 
 
 def test_backups_take_no_ssh_key():

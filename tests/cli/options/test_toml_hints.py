@@ -38,9 +38,7 @@ def test_invalid_line_gets_a_hint_after_the_parser_error(
     assert error_for(tmp_path, (before + written + "\r\n").encode()).endswith(f"; {hint}")
 
 
-def test_utf_16_old_mac_and_json_files_are_recognized(tmp_path: Path) -> None:
-    message = error_for(tmp_path, 'id = "n1"\r\n'.encode("utf-16"))
-    assert message.endswith("; the file is UTF-16; save it as UTF-8")
+def test_old_mac_and_json_files_are_recognized(tmp_path: Path) -> None:
     message = error_for(tmp_path, b'id = "n1"\rport = 7001\r')
     assert message.endswith("; save it with Unix or Windows line endings")
     message = error_for(tmp_path, b'{"id": "n1"}')

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 import jinja2
 from jinja2 import nodes, runtime
+from jinja2.loaders import split_template_path
 from jinja2.utils import missing
 
 from anchor.agent.delivery.target import DeliveryError, NoKeysError
@@ -41,6 +42,7 @@ from anchor.agent.delivery.templates.metadata import (
     unguarded,
 )
 from anchor.agent.delivery.templates.services import Services
+from anchor.conventions.files import read_text
 from anchor.conventions.rollouts import digest_of
 from anchor.conventions.text import printable
 from anchor.formats.documents import yaml_text
@@ -138,12 +140,7 @@ class Template:
     def _render(
         self, keys: _Keys, services: Services, literals: Literals, loader: _Loader
     ) -> bytes:
-        try:
-            source = self.path.read_bytes().decode()
-        except (OSError, UnicodeDecodeError) as error:
-            reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
-            raise DeliveryError(f"cannot read the template {self.path}: {reason}") from None
-        loader.sources[self.path.name] = source
+        source = loader.read(self.path)
         environment = _Environment(loader, "\r\n" if "\r\n" in source else "\n", literals)
         try:
             code = environment.compile(source, self.path.name, str(self.path))
@@ -154,17 +151,25 @@ class Template:
             raise DeliveryError(describe(error, self.path, literals)) from None
 
 
-class _Loader(jinja2.FileSystemLoader):
+class _Loader(jinja2.BaseLoader):
     """Records the text of each file that a rendering reads."""
 
     def __init__(self, directory: Path) -> None:
-        super().__init__(directory)
+        self._directory = directory
         self.sources: dict[str, str] = {}
 
-    def get_source(self, environment: jinja2.Environment, template: str) -> Any:
-        found = super().get_source(environment, template)
-        self.sources[template] = found[0]
-        return found
+    def read(self, path: Path) -> str:
+        try:
+            self.sources[str(path)] = source = read_text(path)
+        except OSError as error:
+            raise DeliveryError(f"cannot read the template {path}: {error.strerror}") from None
+        return source
+
+    def get_source(self, environment: jinja2.Environment, template: str) -> Any:  # noqa: ARG002 - Jinja2's signature
+        path = self._directory.joinpath(*split_template_path(template))  # which rejects ..
+        if not os.path.isfile(path):  # noqa: PTH113 - Path.is_file can raise OSError
+            raise jinja2.TemplateNotFound(template)
+        return self.read(path), str(path), None
 
 
 class _Keys(Mapping[str, str]):

@@ -18,6 +18,7 @@ from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK
 from anchor.cli.usage.help import Help
+from anchor.conventions.files import read_pem
 from anchor.conventions.text import printable
 from anchor.security.names import (
     ADMIN_HASH_FILE,
@@ -172,7 +173,7 @@ def _make_default(directory: Path) -> list[str]:
         sync_directory(link.parent)
         sync_ancestors(link.parent)
         lines = ["Your subcommands and Python clients on this machine now use these by default."]
-        if previous is not None and _read_ca(previous) != _read_ca(directory):
+        if previous is not None and read_pem(previous / CA_FILE) != read_pem(directory / CA_FILE):
             ca_path, token = (
                 shlex.quote(_display_path(previous / name)) for name in (CA_FILE, ADMIN_TOKEN_FILE)
             )
@@ -182,10 +183,6 @@ def _make_default(directory: Path) -> list[str]:
             ]
         return lines
     return []
-
-
-def _read_ca(directory: Path) -> bytes:
-    return (directory / CA_FILE).read_bytes()
 
 
 def _display_paths(paths: Sequence[Path]) -> str:

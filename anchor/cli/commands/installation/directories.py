@@ -48,15 +48,9 @@ def check_path(flag: str, path: Path) -> None:
     try:
         mounts.check_mounted(path)
     except OSError as error:
-        if flag != "--backup-to" or path != _installed_backup_directory():
+        installed = settings_file.read(SETTINGS_FILE).get("backup-to")
+        if flag != "--backup-to" or path != Path(str(installed)):
             raise StartError(f"{flag} {path}: {error.strerror}") from None
-
-
-def _installed_backup_directory() -> Path | None:
-    try:
-        return Path(str(settings_file.parse_settings(SETTINGS_FILE.read_text())["backup-to"]))
-    except (OSError, ValueError, KeyError):
-        return None
 
 
 def check_contents(settings: Settings) -> None:
@@ -83,15 +77,13 @@ def check_data_directory(directory: Path) -> None:
         return
     if any(_names_in(directory)):
         raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
-    with suppress(OSError, ValueError):
-        installed = settings_file.parse_settings(SETTINGS_FILE.read_text())
-        before = Path(str(installed.get("dir", DATA_DIRECTORY)))
-        if (before / LOCK_FILE).exists():
-            raise StartError(
-                f"--dir {directory}: is empty, but the service has data in {before}; stop the "
-                f"service (systemctl stop {NAME}), then move that data there, or aside to start "
-                "without it"
-            )
+    before = Path(str(settings_file.read(SETTINGS_FILE).get("dir", DATA_DIRECTORY)))
+    if (before / LOCK_FILE).exists():
+        raise StartError(
+            f"--dir {directory}: is empty, but the service has data in {before}; stop the "
+            f"service (systemctl stop {NAME}), then move that data there, or aside to start "
+            "without it"
+        )
 
 
 def _names_in(directory: Path) -> Iterator[str]:

@@ -39,9 +39,7 @@ def run(_plan: RunUninstall) -> int:
     if not (UNIT.exists() or SETTINGS_FILE.exists() or PROGRAM.exists()):
         print("nothing to do: no service is installed", flush=True)
         return 0
-    settings = {}
-    with suppress(OSError, ValueError):
-        settings = settings_file.parse_settings(SETTINGS_FILE.read_text())
+    settings = settings_file.read(SETTINGS_FILE)
     _remove_service()
     data = Path(str(settings.get("dir", DATA_DIRECTORY)))
     shared = [Path(str(settings[name])) for name in ("backup-to", "witness") if name in settings]

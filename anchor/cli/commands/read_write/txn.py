@@ -13,6 +13,7 @@ from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, wr
 from anchor.cli.terminal.streams import STDIO, open_input
 from anchor.client.http.responses import PARSE_ERRORS, bytes_of
 from anchor.conventions.effects import Effect
+from anchor.conventions.files import decode
 from anchor.conventions.json_fields import parse_request
 from anchor.conventions.text import describe_unusable_secret, is_encrypted
 
@@ -32,10 +33,11 @@ def transact(client: Client, plan: RunSubcommand) -> int:
     try:
         with open_input(name) as file:
             body = file.read(MAX_TRANSACTION_BYTES + 1)
+        if len(body) > MAX_TRANSACTION_BYTES:
+            return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
+        body = decode(body).encode()
     except OSError as error:
         return fail("txn", f"{name}: {error.strerror or error}", ERROR)
-    if len(body) > MAX_TRANSACTION_BYTES:
-        return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
     try:
         puts = _puts(body)
     except PARSE_ERRORS as error:  # The guard must not pass what it cannot read.

@@ -23,23 +23,26 @@ from anchor.cli.remote.secrets import (
 )
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, USAGE, write
-from anchor.cli.terminal.streams import SecretOutput, open_input
+from anchor.cli.terminal.streams import STDIO, SecretOutput, open_input
 from anchor.client import DecryptionError
 from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
+from anchor.conventions.files import check_size, decode, is_wide
 from anchor.conventions.text import (
+    ENCRYPTED_PREFIX,
     check_whole_word,
     counted,
     describe_unusable_secret,
     is_encrypted,
 )
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
-from anchor.formats.text import wide_encoding
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
     from anchor.cli.parse.actions import RunSubcommand
+
+MAX_SECRETS_FILE_BYTES = 64 << 20
 
 _FILE_OPTION = Option(
     "file", "FILE", value_types.directory, OWN, "print this whole file, with its secrets in clear"
@@ -71,12 +74,14 @@ def decrypt(plan: RunSubcommand) -> int:
     if "file" in plan.options:
         return _decrypt_file(plan, plan.options["file"])
     try:
-        values = [] if sys.stdin.isatty() else list(find_values(sys.stdin.buffer.read()))
+        values = [] if sys.stdin.isatty() else list(find_values(_read(STDIO)))
         if len(values) != 1:
             found = f"standard input has {counted(len(values), 'encrypted value')}"
             advice = "pass exactly one, as in: grep NAME FILE | anchor.pyz decrypt"
             return fail("decrypt", f"{found}; {advice}", ERROR if values else NOT_FOUND)
         plain = plain_text(plan, values[0])
+    except OSError as error:
+        return fail("decrypt", describe_file_error(error), ERROR)
     except ValueError as error:
         return fail("decrypt", str(error), ERROR)
     write(plain + b"\n" if sys.stdout.isatty() else plain)
@@ -98,22 +103,29 @@ def _decrypt_file(plan: RunSubcommand, path: Path) -> int:
             return occurrence.value
 
     try:
-        with open_input(str(path)) as file:
-            content = file.read()
+        content = _read(str(path))
     except OSError as error:
         return fail("decrypt", describe_file_error(error), ERROR)
+    if is_wide(content) and ENCRYPTED_PREFIX not in content:  # Git cannot compare UTF-16.
+        with suppress(OSError):
+            content = decode(content).encode()
     try:
-        if encoding := wide_encoding(content):  # Git cannot compare such lines.
-            with suppress(UnicodeError):
-                content = content.decode(encoding).encode()
         content = replace_values(content, convert)
-    except UnicodeError:
-        print_error(f"warning: {path} has damaged UTF-16, so its values stay encrypted")
+    except ValueError as error:
+        if describe_unusable_secret(content):
+            print_error(f"warning: {path}: its values stay encrypted; {error}")
     write(content)
     if failures:
         count = counted(len(failures), "value stays", "values stay")
         print_error(f"warning: {path}: {count} encrypted; {failures[0]}")
     return OK
+
+
+def _read(name: str) -> bytes:
+    with open_input(name) as file:
+        content = file.read(MAX_SECRETS_FILE_BYTES + 1)
+    check_size(len(content), MAX_SECRETS_FILE_BYTES, "standard input" if name == STDIO else name)
+    return content
 
 
 def plain_text(plan: RunSubcommand, occurrence: Occurrence) -> bytes:

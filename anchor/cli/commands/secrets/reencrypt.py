@@ -9,7 +9,11 @@ from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from anchor.cli.commands.secrets.encrypt_decrypt import check_recipients, plain_text
+from anchor.cli.commands.secrets.encrypt_decrypt import (
+    MAX_SECRETS_FILE_BYTES,
+    check_recipients,
+    plain_text,
+)
 from anchor.cli.options import value_types
 from anchor.cli.options.options import (
     IDENTITY_OPTION,
@@ -26,6 +30,7 @@ from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, PRECONDITION_FAILED
 from anchor.client import DecryptionError
 from anchor.client.editing import EditConflictError, save_edit
 from anchor.conventions.effects import Effect
+from anchor.conventions.files import is_wide, read_bytes
 from anchor.conventions.text import UTF_16_PREFIX, counted, is_encrypted, printable
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
 from anchor.formats.directory import convert_small_files
@@ -135,7 +140,7 @@ def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
     if not root.is_dir():
         if not stat.S_ISREG(root.stat().st_mode):
             raise ImportFormatError(f"{root} is not a regular file, so it cannot be replaced")
-        yield root, root.read_bytes()
+        yield root, read_bytes(root, MAX_SECRETS_FILE_BYTES)
         return
     findings, seen = Findings(), set()
     small = puts(convert_small_files(root, findings, follows_links=False))
@@ -158,10 +163,9 @@ def _mapped(paths: Iterable[Path]) -> Iterator[tuple[Path, bytes | mmap.mmap]]:
 
 def _is_text_with_secrets(path: Path, content: bytes | mmap.mmap) -> bool:
     """Warn of a binary file with secrets, such as a backup, which other words would corrupt."""
-    is_utf_16 = content.find(UTF_16_PREFIX) >= 0
-    if not is_utf_16 and content.find(b"anchor-age-v1") < 0:
+    if content.find(UTF_16_PREFIX) < 0 and content.find(b"anchor-age-v1") < 0:
         return False
-    is_text = content.find(b"\0\0\0" if is_utf_16 else b"\0") < 0
+    is_text = content.find(b"\0\0\0" if is_wide(content[:4]) else b"\0") < 0
     if not is_text:
         print_error(f"warning: {path} was skipped: it has an encrypted value, but is binary")
     return is_text

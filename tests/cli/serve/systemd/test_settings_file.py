@@ -21,7 +21,7 @@ def test_comments_are_preserved_and_new_settings_are_appended() -> None:
     after = apply_changes(FILE, {"port": 9001, "id": 'a "b" \\1', "learner": True})
     expected = FILE.replace("port = 7001 ", "port = 9001 ")
     assert after == f'{expected}id = "a \\"b\\" \\\\1"\nlearner = true\n'
-    assert differences(FILE, after) == [
+    assert differences(parse_settings(FILE), parse_settings(after)) == [
         "port = 9001, was 7001", 'id = "a \\"b\\" \\\\1"', "learner = true",
     ]  # fmt: skip
     assert apply_changes(after, {"port": 9001}) == after
@@ -34,7 +34,7 @@ def test_comments_are_preserved_and_new_settings_are_appended() -> None:
         'PORT = 1\nANCHOR_PEERS = ["a:1"]\n',
         'port = """\n7001"""\npeers = ["a]b"]\n',
         "port=1\npeers=[]",
-        "\ufeffport = 1\r\n",
+        "port = 1\r\n",
         "",
     ],
 )
