@@ -46,18 +46,18 @@ def _transcode(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
 
 def split_blocks(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Regroup chunks into blocks of whole lines. Raises ImportFormatError."""
-    rest, count = b"", 0
+    rest, count = bytearray(), 0
     for chunk in chunks:
         block, newline, tail = chunk.rpartition(b"\n")
         if newline:
-            yield rest + block + newline
-            rest, count = tail, count + chunk.count(b"\n")
+            yield b"".join((rest, block, newline))
+            rest, count = bytearray(tail), count + chunk.count(b"\n")
         else:
             rest += chunk
         if len(rest) > MAX_LINE_BYTES:
             raise ImportFormatError(f"line {count + 1}: the line is longer than 32 MiB")
     if rest:
-        yield rest + b"\n"
+        yield bytes(rest) + b"\n"
 
 
 def split_lines(chunks: Iterable[bytes]) -> Iterator[bytes]:

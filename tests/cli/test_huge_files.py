@@ -18,7 +18,7 @@ __all__ = ["ann", "client", "endpoint"]
 LARGE = "MiB; check that it is the right file"
 NODE = "--id=node1 --host=127.0.0.1 --port={port} --http-port={http_port}"
 CERT, KEY, CA = "{pki}/node.crt", "{pki}/node.key", "{pki}/ca.crt"
-WITNESS = f"{NODE} --witness=https://{{endpoint}}"
+WITNESS = f"{NODE} --witness=https://{{endpoint}}/witness"
 TLS = "get a --endpoints=https://{endpoint}"
 
 IN_CI = {
@@ -30,7 +30,7 @@ IN_CI = {
     f"{TLS} --ca huge": LARGE,
     "sync app/ --once --to=out --template huge": LARGE,
     "sync app/ --once --format=json --to huge": LARGE,
-    "exec none/ --endpoints=127.0.0.1:{port} --timeout=0.1s --cache huge -- true": LARGE,
+    "exec app/ --cache huge -- true": LARGE,
     f"{NODE} --tls-cert={CERT} --tls-key={KEY} --tls-ca huge": LARGE,
     "import huge": "is not text",
 }
@@ -57,20 +57,18 @@ OTHERS = {
     "put a < huge": "exceeds the maximum size",
     "txn huge": "exceeds the maximum size",
     "import - < huge": "is not text",
-    "import huge --typed": "exceeds",
+    "import huge --typed --flatten": "exceeds",
     "import huge --format=yaml": "exceeds",
     "import huge --format=env": "longer than",
     "import huge --format=jsonl": "longer than",
-    "diff app/ huge": "is not text",
-    "export --prefix=app/ --format=json huge": LARGE,
     "issuer add https://{endpoint} --audience=a --keys huge": LARGE,
     "issuer add https://{endpoint} --audience=a --issuer-ca huge": LARGE,
     "snapshot info huge": "not a",
     "snapshot restore huge --id=node1 --dir=restored": "not a",
-    "log --from huge": "not a",
+    "log --archive huge": "directory",
     "keygen huge": "exists",
 }
-ONLY_WRITTEN = {"--bundle", "snapshot save"}
+ONLY_WRITTEN = {"--bundle", "export"}
 
 
 def test_the_tables_have_every_option_and_operand_that_names_a_file():
@@ -78,7 +76,7 @@ def test_the_tables_have_every_option_and_operand_that_names_a_file():
     options += [option for name in ALL_SUBCOMMANDS for option in syntax_of(name).options]
     names = {option.flag for option in options if "FILE" in option.metavar}
     names |= {name for name, entry in ALL_SUBCOMMANDS.items() if "FILE" in entry.synopsis}
-    lines = [line.replace("--prefix=app/ --format=json ", "") for line in IN_CI | OTHERS]
+    lines = IN_CI | OTHERS
     untested = {name for name in names if not any(f"{name} huge" in line for line in lines)}
     assert untested == ONLY_WRITTEN
 
@@ -101,9 +99,9 @@ def test_a_huge_file_gets_a_clear_error(line, tmp_path, client, endpoint, ann):
     done = subprocess.run(
         ["sh", "-c", f'ulimit -v {512 << 10}; exec "$@" {words}', "sh", *COMMAND],
         cwd=tmp_path, env=environment(ANCHOR_ENDPOINTS=endpoint), stdin=subprocess.DEVNULL,
-        capture_output=True, text=True, timeout=120, check=False,
+        capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert (IN_CI | OTHERS)[line] in done.stderr
     assert "Traceback" not in done.stderr
-    assert done.returncode > 0
+    assert done.returncode > 0 or "--cache" in line  # A command also starts without its cache.
     assert (tmp_path / "huge").stat().st_size == 2 << 30

@@ -4,7 +4,7 @@ import io
 import os
 from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -13,7 +13,7 @@ from anchor.agent.delivery.target import DeliveryError
 from anchor.agent.delivery.templates.template import Template
 from anchor.cli.commands.access import issuers
 from anchor.cli.commands.installation import directories, install, uninstall
-from anchor.cli.commands.read_write.txn import transact
+from anchor.cli.commands.read_write import txn
 from anchor.cli.importer.readers import read_source
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import load_table
@@ -72,7 +72,8 @@ def included(path):
 
 def sent_transaction(path):
     client = Mock(**{"txn_json.return_value": {}})
-    transact(client, SimpleNamespace(operands=[str(path)], options={}))
+    with patch.object(txn, "check_plain_writes"):
+        txn.transact(client, SimpleNamespace(operands=[str(path)], options={}))
     return client.txn_json.call_args.args[0].strip()
 
 
@@ -81,8 +82,8 @@ def imported(path):
 
 
 def validated(own, **changes):
-    valid = validation.validate(replace(own.files.peer, **changes), is_peer=True)
-    return valid.fields, len(cas_in(valid.files.ca, valid.ca_pem))
+    valid = validation.validate(replace(own.files, **changes), is_peer=True)
+    return valid.fields, [ca.subject for ca in cas_in(valid.files.ca, valid.ca_pem)]
 
 
 def client_cas(own, **changes):
@@ -154,7 +155,7 @@ def test_a_file_means_the_same_however_it_was_saved(kind, form, own, file):
 
 def test_each_part_of_a_bundle_may_have_a_byte_order_mark(own, file):
     file.write_bytes(own.texts["bundle"].replace("-----BEGIN", "\ufeff-----BEGIN").encode())
-    valid = validation.validate(replace(own.files.peer, ca=file), is_peer=True)
+    valid = validation.validate(replace(own.files, ca=file), is_peer=True)
     assert valid.ca_pem == own.texts["bundle"]
     assert len(client_cas(own, ca=file)) == 2
 
@@ -202,7 +203,9 @@ def installed(file, tmp_path, monkeypatch):
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
 def test_install_keeps_the_other_bytes_of_the_settings(form, installed):
     installed.write_bytes(form("port = 1\nid = 'a'  # kept\n"))
-    plan = install.RunInstall(Settings("a"), installed, {"port": 2, "learner": True}, None, True)
+    plan = install.RunInstall(
+        Settings("a", 1, installed.parent), installed, {"port": 2, "learner": True}, None, True
+    )
     files = Mock()
     assert "  port = 2, was 1" in list(install._write_files(plan, installed, files))
     written = dict(call.args[:2] for call in files.write.call_args_list)

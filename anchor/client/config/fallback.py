@@ -28,7 +28,7 @@ from anchor.client.errors import (
 )
 from anchor.client.history.reader import log_reader
 from anchor.client.http.responses import is_transient
-from anchor.conventions.files import MAX_WRITTEN_BYTES, read_bytes
+from anchor.conventions.files import MAX_WRITTEN_BYTES, check_size, read_bytes
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration
 
@@ -165,6 +165,8 @@ class CacheFile:
 
         if self.path.exists() and not self.path.is_file():
             raise CacheError(f"{self.path} is not a regular file")
+        with contextlib.suppress(FileNotFoundError):  # A file that was named by mistake stays.
+            check_size(self.path.stat().st_size, MAX_WRITTEN_BYTES, self.path)
         fields["prefixes"] = self._prefix_names()
         fields[self.section] = {_text(name): _text(value) for name, value in values.items()}
         descriptor, temporary = tempfile.mkstemp(prefix=".anchor-", dir=self.path.parent)
