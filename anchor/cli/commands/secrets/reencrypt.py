@@ -30,7 +30,7 @@ from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, PRECONDITION_FAILED
 from anchor.client import DecryptionError
 from anchor.client.editing import EditConflictError, save_edit
 from anchor.conventions.effects import Effect
-from anchor.conventions.files import is_wide, read_bytes
+from anchor.conventions.files import check_size, is_wide, read_bytes
 from anchor.conventions.text import UTF_16_PREFIX, counted, is_encrypted, printable
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
 from anchor.formats.directory import convert_small_files
@@ -149,6 +149,7 @@ def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
     for path, content in chain(files, large):
         if path.resolve() not in seen and _is_text_with_secrets(path, content):
             seen.add(path.resolve())
+            check_size(len(content), MAX_SECRETS_FILE_BYTES, path)
             yield path, content[:]
     for warning in findings.warnings:
         print_error(f"warning: {warning}")

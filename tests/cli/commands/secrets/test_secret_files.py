@@ -277,3 +277,11 @@ def test_keygen_appends_its_key_on_a_new_line(ann, tmp_path, before, separator):
         subprocess.run(command, stdout=output, env=environment(), check=True)
     public = (tmp_path / "new").read_text().split()[3]
     assert team.read_text() == f"{before}{separator}{public}\n"
+
+
+def test_reencrypt_does_not_load_a_huge_text_file_of_a_directory(offline, ann, tmp_path):
+    (tmp_path / "config").mkdir()
+    (tmp_path / "config/app.log").write_bytes(word(ann).encode() + b"\n" * (64 << 20))
+    done = offline("reencrypt", "--file=config", ann.identity, f"--recipient={ann.public}")
+    assert done.returncode == 1
+    assert b"config/app.log: it has more than 64 MiB" in done.stderr
