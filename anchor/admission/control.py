@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from anchor.admission.fair_queue import Ticket
     from anchor.event_loop.request_trace import Requester
 
-SATURATED_SHARE = 0.7  # of the time, in which the event loop runs or waits for a core
+SATURATED_SHARE = 0.7  # of the time, in which the event loop has work
 _SLICE_SECONDS = 0.01  # of starting and refusing; then the event loop polls its sockets
 _SCHEDULER_STATISTICS = Path("/proc/thread-self/schedstat")
 _EXEMPT, _URGENT = Priority.EXEMPT, Priority.URGENT
@@ -53,7 +53,10 @@ class AdmissionControl:
         self._next_iteration = loop.timer(MIN_SLEEP_SECONDS)
         self.is_active = False  # whether requests or new connections have had to wait recently
         self._is_scheduled = False
-        self._measured_at = self._busy_seconds = 0.0
+        # The kernel does not report the time that a hypervisor steals, so the polls are timed too.
+        self._before_poll = loop.prepare(ref=False, priority=loop.MINPRI)
+        self._after_poll = loop.check(ref=False, priority=loop.MAXPRI)
+        self._measured_at = self._busy_seconds = self._polled_at = self._poll_seconds = 0.0
 
     def try_refuse(self, client: str, flow: Hashable, priority: Priority, now: float) -> bool:
         """Return whether a request that could not start is refused without waiting."""
@@ -84,7 +87,16 @@ class AdmissionControl:
         if not self.is_active:
             self.is_active = True
             self._measured_at, self._busy_seconds = monotonic(), busy_seconds()
+            self._polled_at, self._poll_seconds = self._measured_at, 0.0
+            self._before_poll.start(self._begin_poll)
+            self._after_poll.start(self._end_poll)
             self._ticker.again(self._tick, update=True)
+
+    def _begin_poll(self) -> None:
+        self._polled_at = monotonic()
+
+    def _end_poll(self) -> None:
+        self._poll_seconds += monotonic() - self._polled_at
 
     def release(self, requester: Requester) -> None:
         """Free the slot of a request. This does nothing for one that is not running."""
@@ -115,14 +127,18 @@ class AdmissionControl:
 
     def _tick(self) -> None:
         now, busy = monotonic(), busy_seconds()
-        is_saturated = busy - self._busy_seconds > SATURATED_SHARE * (now - self._measured_at)
-        self._measured_at, self._busy_seconds = now, busy
+        elapsed = now - self._measured_at
+        # A poll includes the wait for a core that follows it, which only the kernel can tell apart.
+        working = max(busy - self._busy_seconds, elapsed - self._poll_seconds)
+        is_saturated = working > SATURATED_SHARE * elapsed
+        self._measured_at, self._busy_seconds, self._poll_seconds = now, busy, 0.0
         for policy in self._policies:
             policy.tick(now, is_saturated=is_saturated, has_leader=self._has_leader())
         self.is_active = not all(policy.is_at_rest for policy in self._policies)
         if self.is_active:
             self._ticker.again(self._tick, update=True)  # a late tick must not shorten the next
         else:
-            self._ticker.stop()
+            for watcher in (self._ticker, self._before_poll, self._after_poll):
+                watcher.stop()
         if not self._is_scheduled:
             self._schedule()
