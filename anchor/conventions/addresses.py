@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import ipaddress
 import re
 
 HTTP_PORT_OFFSET = 1000
 """A node's default HTTP port is its peer port plus this."""
+
+NO_ROUTE_ERRORS = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.ENETUNREACH})
+"""This machine cannot use an address, as without IPv6. Another address's error says more."""
 
 _HOST_NAME = re.compile(  # DNS labels have at most 63 characters
     r"(?=.{1,253}$)([A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?(\.|$))+"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import hashlib
 import os
 import socket
 import time
@@ -96,7 +97,9 @@ def _listen_error(address: str, flag: str, error: OSError) -> str:
         return f"{address}: the port is in use. Stop the process using it, or change {flag}."
     if error.errno == errno.EACCES:
         return f"{address}: permission denied. Choose a {flag} of 1024 or above."
-    if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
+    if error.errno == errno.EAFNOSUPPORT:
+        return f"{address}: IPv6 is disabled on this machine. Choose an IPv4 address as --host."
+    if error.errno == errno.EADDRNOTAVAIL:
         return f"{address}: this machine has no such address. Choose another --host."
     if isinstance(error, socket.gaierror):
         return f"{address}: cannot resolve the host name ({error.strerror}). Choose another --host."
@@ -168,11 +171,23 @@ def load_credentials(settings: Settings) -> Credentials | None:
 
 def check_settings(settings: Settings, environ: Mapping[str, str]) -> Credentials | None:
     """Run the checks that change nothing, and return the node's TLS credentials, if any."""
+    check_blake2()
     credentials = load_credentials(settings)
     check_plaintext(settings)
     check_s3_variables(settings, environ)
     check_witness_files(settings)
     return credentials
+
+
+def check_blake2() -> None:
+    """Check that Python computes the digests in stored data. RHEL's refuses in FIPS mode."""
+    try:
+        hashlib.blake2b(digest_size=8)
+    except (TypeError, ValueError):
+        raise StartError(
+            "this Python refuses BLAKE2, as in FIPS mode, but anchor's stored data needs it. Use "
+            "the standalone file, which has its own Python (see: anchor.pyz help deploy)."
+        ) from None
 
 
 def check_plaintext(settings: Settings) -> None:
@@ -261,6 +276,7 @@ def check_clock(
 
 def check_cluster(plan: RunCluster) -> None:
     """Check the ports and directory of a local cluster, and raise all errors together."""
+    check_blake2()
     errors: list[str] = []
     for node in plan.nodes:
         check_plaintext(node)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.client.clock import clock
 from anchor.client.http.fork_safety import detect_fork, reset_after_fork
-from anchor.conventions.addresses import is_ip_address
+from anchor.conventions.addresses import NO_ROUTE_ERRORS, is_ip_address
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -169,17 +169,16 @@ async def connect_to_first(
     """
     if isinstance(resolution, Exception):
         raise resolution
-    addresses = list(resolution)
-    while True:
-        family, kind, protocol, _, address = addresses.pop(0)
-        sock = socket.socket(family, kind, protocol)
+    errors: list[OSError] = []
+    for family, kind, protocol, _, address in resolution:
+        timeout = (deadline - clock()) / (len(resolution) - len(errors))
         try:
-            timeout = (deadline - clock()) / (len(addresses) + 1)
-            await connect(sock, address, max(timeout, 0.001))
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        except BaseException as error:
-            sock.close()
-            if not addresses or not isinstance(error, OSError):
-                raise
-        else:
-            return sock
+            with contextlib.ExitStack() as on_failure:
+                sock = on_failure.enter_context(socket.socket(family, kind, protocol))
+                await connect(sock, address, max(timeout, 0.001))
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                on_failure.pop_all()
+                return sock
+        except OSError as error:
+            errors.append(error)
+    raise next((each for each in errors[::-1] if each.errno not in NO_ROUTE_ERRORS), errors[0])

@@ -27,6 +27,7 @@ from gevent.queue import Empty, Queue
 from gevent.socket import getaddrinfo
 from gevent.socket import socket as Socket  # noqa: N812 - a class
 
+from anchor.conventions.addresses import NO_ROUTE_ERRORS
 from anchor.http2.grpc_framing import CallFailed, Status
 
 if TYPE_CHECKING:
@@ -86,13 +87,19 @@ class _Race:
                 result = self._results.get(timeout=_CONNECT_SECONDS / len(self._addresses))
                 if not isinstance(result, OSError):
                     return result
-                failure, failures = result, failures + 1
+                if not failures or result.errno not in NO_ROUTE_ERRORS:
+                    failure = result
+                failures += 1
                 if failures == len(self._attempts) >= len(self._addresses):
                     break  # every address has failed, and no attempt is pending
         raise failure
 
     def _attempt(self, family: int, kind: int, protocol: int, _name: str, address: Any) -> None:  # noqa: ANN401 - its type depends on the family
-        sock = Socket(family, kind, protocol)
+        try:
+            sock = Socket(family, kind, protocol)
+        except OSError as error:  # the kernel has no IPv6, or the process has no descriptors
+            self._results.put(error)
+            return
         try:
             sock.connect(address)
         except OSError as error:

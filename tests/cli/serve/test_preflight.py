@@ -11,9 +11,12 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from anchor.cli import run
+from anchor.cli.parse import parse_command_line
 from anchor.cli.serve import preflight, run_node
 from anchor.cli.terminal.errors import StartError
 from anchor.settings import LOCK_FILE
@@ -26,6 +29,20 @@ def test_listen_works_on_names_ipv4_ipv6_and_wildcards(host: str) -> None:
     with preflight.listen(host, 0, "--http-port") as listener:
         port = listener.getsockname()[1]
         socket.create_connection(("::1" if ":" in host else "127.0.0.1", port)).close()
+
+
+@pytest.mark.parametrize("error", [TypeError, ValueError])
+@pytest.mark.parametrize("line", ["--id a --port 7001 --dry-run", "recover --show"])
+def test_a_python_in_fips_mode_is_named_as_the_cause(
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    line: str,
+    error: type[Exception],
+) -> None:
+    plan = parse_command_line([*line.split(), f"--dir={tmp_path}"], {}, "anchor")
+    monkeypatch.setattr(preflight, "hashlib", Mock(blake2b=Mock(side_effect=error)))
+    with pytest.raises(StartError, match="refuses BLAKE2, as in FIPS mode"):
+        run._execute(plan)
 
 
 def test_port_in_use_error_names_the_flag() -> None:
@@ -102,7 +119,7 @@ def test_port_in_time_wait_counts_as_free() -> None:
     [
         (OSError(errno.EACCES, "x"), "permission denied. Choose a --port of 1024 or above."),
         (OSError(errno.EADDRNOTAVAIL, "x"), "this machine has no such address"),
-        (OSError(errno.EAFNOSUPPORT, "x"), "this machine has no such address"),
+        (OSError(errno.EAFNOSUPPORT, "x"), "IPv6 is disabled on this machine"),
         (OSError(errno.EMFILE, "Too many open files"), "cannot listen: Too many open files"),
         (socket.gaierror(-2, "Name or service not known"), "cannot resolve the host name"),
     ],

@@ -14,6 +14,7 @@ from gevent.queue import Queue
 
 from anchor.http2.grpc_framing import CallFailed
 from anchor.transport.rpc import dialing
+from tests.support.ipv6 import address_infos, without_ipv6
 
 
 @pytest.fixture
@@ -120,3 +121,18 @@ def test_the_last_answer_is_used_until_the_name_is_known_to_be_gone(
     results.put(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
     with pytest.raises(CallFailed, match="has no address"):
         dialing.connect(target)
+
+
+@pytest.mark.parametrize("hosts", [("::1", "127.0.0.1"), ("127.0.0.1", "::1")])
+def test_a_kernel_without_ipv6_neither_hides_the_ipv4_address_nor_its_error(
+    listener: socket.socket, monkeypatch: pytest.MonkeyPatch, hosts: tuple[str, str]
+) -> None:
+    port = listener.getsockname()[1]
+    addresses = address_infos(hosts, port)
+    monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: addresses)
+    monkeypatch.setattr(dialing, "Socket", without_ipv6(dialing.Socket))
+    monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 60.0)
+    dialing.connect(("both.example", port)).close()
+    listener.shutdown(socket.SHUT_RD)  # It stops listening, but keeps the port.
+    with pytest.raises(ConnectionRefusedError):
+        dialing.connect(("both.example", port))

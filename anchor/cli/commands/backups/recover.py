@@ -81,8 +81,9 @@ class RunRecover(LocalPlan):
 
 def run(plan: RunRecover) -> int:
     """Run the subcommand and return the exit code."""
-    from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
+    from anchor.cli.serve import preflight, service_user  # noqa: PLC0415 - slow to import
 
+    preflight.check_blake2()  # or an intact entry would seem to fail
     with service_user.for_data(plan.directory) as is_service:
         if is_service and plan.witness_credentials == WitnessCredentials():
             installed = Sources(read_file(SETTINGS_FILE, NODE_OPTIONS, [], set()) or {})
