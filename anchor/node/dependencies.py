@@ -57,6 +57,7 @@ class NodeDependencies:
     thresholds: Thresholds
     events: Events
     snapshot_rate: int
+    listen_host: str
     quota_bytes: int = 0
     history: Compact = NO_COMPACTION
     remove_dead_after_seconds: float = 0.0  # 0: never

@@ -171,6 +171,7 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
         events=events,
         thresholds=Thresholds(settings.snapshot_entries, settings.snapshot_bytes),
         snapshot_rate=settings.snapshot_rate,
+        listen_host=settings.host,
         quota_bytes=settings.quota_bytes,
         history=Compact(0, settings.history_ms, MIN_REVISIONS_KEPT, settings.history_bytes),
         remove_dead_after_seconds=settings.remove_dead_after_ms / 1000,

@@ -5,7 +5,10 @@ from __future__ import annotations
 import ipaddress
 import socket
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
 
 # A Python that was built for old kernels, as that of the standalone file, lacks this name.
 _UNNAMED_OPTIONS = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
@@ -58,3 +61,12 @@ def is_loopback(host: str) -> bool:
         return False
     mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
     return (mapped or address).is_loopback
+
+
+def is_ipv6_only(hosts: Collection[str]) -> bool:
+    """Return whether other machines need IPv6 for all these IP addresses.
+
+    Loopback counts only on its own, because Debian maps a machine's own name to 127.0.1.1.
+    """
+    routable = [host for host in hosts if not is_loopback(host)]
+    return bool(hosts) and all(":" in host for host in routable or hosts)

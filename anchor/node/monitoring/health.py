@@ -104,6 +104,8 @@ def _check_leader(node: NodeView) -> Check:
     leader_id, term = node.raft.leader_id, node.raft.term
     advice = f"; {node.timeouts.advice}" if node.timeouts.advice else ""
     if leader_id is None:
+        if reason := node.membership.address_family.reason:
+            return Check("leader", False, reason, "no_leader", public_reason=reason)
         reason = (
             node.membership.addresses.reason
             or node.black_holes.reason

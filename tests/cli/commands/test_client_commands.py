@@ -21,6 +21,7 @@ from anchor.cli.parse import subcommands
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.terminal import errors
 from anchor.cli.terminal.output import table
+from anchor.conventions.addresses import join_address
 from tests.cli.processes import COMMAND, environment, on_terminal, run
 from tests.client.fakes import (
     Act,
@@ -171,6 +172,15 @@ def test_ready_waits_for_all_nodes_and_names_the_one_that_is_not_ready() -> None
         late = run("ready", "--wait", "30s", *flags)
         assert (late.returncode, late.stdout, late.stderr) == (0, b"OK\n", b"")
     assert {seen.target for seen in requests} == {"/readyz"}
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
+def test_ready_names_the_host_flag_if_an_ipv6_address_refuses(host: str) -> None:
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as closed:
+        closed.bind((host, 0))
+        result = run("ready", "--endpoints", join_address(host, closed.getsockname()[1]))
+    assert b"connection refused" in result.stderr
+    assert (b"--host ::" in result.stderr) == (":" in host)
 
 
 def test_config_file_supplies_the_endpoint_unless_endpoints_is_given(tmp_path: Path) -> None:

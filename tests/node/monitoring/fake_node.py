@@ -72,6 +72,7 @@ class FakeNode:
         self.membership = SimpleNamespace(
             single_node=SimpleNamespace(reason=""),
             addresses=SimpleNamespace(reason=""),
+            address_family=SimpleNamespace(reason=""),
             joiner=SimpleNamespace(reason=""),
             bootstrap=SimpleNamespace(reason=""),
             new_voter=SimpleNamespace(check=lambda: ""),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import time
 from contextlib import suppress
 from functools import partial
@@ -27,8 +28,11 @@ from anchor.cli.terminal.output import (
 from anchor.client import Client, ClientError, Refused, Unreachable, internal
 from anchor.client.core.backoff import Delays
 from anchor.client.core.retry import MEMBERS
+from anchor.client.http.endpoints import host_and_port
+from anchor.client.http.resolver import name_of
 from anchor.client.http.responses import json_object
 from anchor.conventions.quorum import WitnessStatus, combine_witness, parse_witness
+from anchor.system.listening import is_ipv6_only
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -182,6 +186,11 @@ def ready(client: Client, plan: RunSubcommand) -> int:
     return print_ok()
 
 
+def _needs_ipv6(endpoint: str) -> bool:
+    found = name_of(*host_and_port(endpoint)).result(is_new=True)  # of the request's lookup
+    return not isinstance(found, Exception) and is_ipv6_only([each[-1][0] for each in found])
+
+
 def _readiness_failure(
     client: Client, plan: RunSubcommand, endpoint: str
 ) -> tuple[str, int] | None:
@@ -190,6 +199,8 @@ def _readiness_failure(
         response = fetch_from(client, endpoint, "/readyz", PROBE_TIMEOUT_SECONDS)
     except Unreachable as error:
         hint = endpoints_hint(plan.endpoints, error)
+        if error.errno == errno.ECONNREFUSED and _needs_ipv6(endpoint):
+            hint += "; this address is IPv6, so a node with --host 0.0.0.0 needs --host :: instead"
         return str(error).removeprefix(f"{endpoint}: ") + hint, UNREACHABLE
     except ClientError as error:
         return str(error), ERROR
