@@ -35,12 +35,15 @@ def as_utf8(head: bytes, rest: Iterable[bytes]) -> tuple[bytes, Iterator[bytes]]
 
 
 def _transcode(chunks: Iterable[bytes], encoding: str) -> Iterator[bytes]:
+    line = 1
     try:
-        yield from (text.encode() for text in codecs.iterdecode(chunks, encoding))
+        for text in codecs.iterdecode(chunks, encoding):
+            line += text.count("\n")
+            yield text.encode()
     except UnicodeError:
         raise ImportFormatError(
             f"the file starts as {encoding.upper()} but is truncated or continues in another "
-            "encoding; save it as UTF-8"
+            f"encoding, in line {line} or later; save it as UTF-8"
         ) from None
 
 

@@ -184,7 +184,7 @@ def test_database_locked_by_a_running_etcd_is_rejected(saved: Saved, tmp_path: P
         fcntl.flock(opened, fcntl.LOCK_EX)
         result = run("import", str(file))
     assert result.returncode == 1
-    assert result.stderr.startswith(b"anchor: import: etcd is using this file; stop etcd, or ")
+    assert result.stderr.startswith(b"anchor: import: %b: etcd is using this file; stop " % file)
 
 
 @pytest.mark.parametrize("saved", ["trixie"], indirect=True)

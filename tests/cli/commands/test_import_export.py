@@ -95,7 +95,7 @@ def test_truncated_file_reports_the_position_and_sends_nothing(tmp_path: Path) -
         result = run("import", str(file), "--endpoints", node.endpoint)
     assert (result.returncode, node.seen) == (1, [])
     (reason,) = result.stderr.decode().splitlines()
-    assert reason.startswith("anchor: import: line 2, character 15: invalid JSON: Unterminated")
+    assert reason.startswith(f"anchor: import: {file}: line 2, character 15: invalid JSON: Unter")
     assert reason.endswith("; nothing was imported")
 
 

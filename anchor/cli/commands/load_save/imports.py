@@ -122,7 +122,10 @@ def import_keys(client: Client, plan: RunSubcommand) -> int:
         raise
     except OSError as error:
         return fail(plan.subcommand, describe_file_error(error), ERROR)
-    except (ImportFormatError, PlanFileError) as error:
+    except ImportFormatError as error:
+        name = plan.operands[0]
+        return fail("import" if name == STDIO else f"import: {name}", str(error), ERROR)
+    except PlanFileError as error:
         return fail(plan.subcommand, str(error), ERROR)
     return OK
 
