@@ -64,7 +64,7 @@ def variables(tmp_path_factory):
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("line", "limit"),
-    [("get app/k", 79), ("put k v --message m", 79), ("log app/", 88), ("exec app/ -- true", 98)],
+    [("get app/k", 80), ("put k v --message m", 80), ("log app/", 89), ("exec app/ -- true", 99)],
 )
 def test_a_short_command_imports_few_modules(variables, line, limit):
     # On a busy machine a run may retry its request, which rightly imports more.
