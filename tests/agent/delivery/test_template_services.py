@@ -223,6 +223,17 @@ def test_among_many_faulty_instances_those_stay_whose_metadata_is_not_needed(ren
     assert rendered(source, {b"s/": keys}) == "bc!" * 20 + "ez"
 
 
+def test_many_faulty_instances_remove_none_of_another_service(rendered):
+    source = (
+        "{% for each in services.db %}{{ each.host }}"
+        "{% if loop.first %}{{ each.meta.zone }}{% endif %}{% endfor %}"
+        "{{ services.web | map(attribute='meta.zone') | join }}"
+    )
+    keys = {b"web/%02d" % n: at("a") for n in range(30)}
+    keys |= {b"db/1": at("d", meta={"zone": "z"}), b"db/2": at("e")}
+    assert rendered(source, {b"s/": keys}) == "dze"
+
+
 def test_a_member_that_no_instance_has_is_an_error_of_the_template(rendered):
     keys = {b"web/1": at("a", meta={"j": '{"weight": 1}'}), b"db/1": at("b")}
     source = "{% for each in services.web %}{{ (each.meta.j | from_json).wieght }}{% endfor %}"

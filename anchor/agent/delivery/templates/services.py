@@ -38,21 +38,23 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         """Render, and leave out the instances whose metadata makes that fail.
 
         Each failure reveals only one instance. So that many of them do not take quadratic time,
-        a name that keeps failing is tried on each instance alone.
+        a name that keeps failing in a service is tried on each of its instances alone. Other
+        services are not tried, because the template may need the name of only one instance there.
         """
-        failures: Counter[str] = Counter()
+        failures: Counter[tuple[str, str]] = Counter()
         while True:
             try:
                 return render()
             except MetadataError as error:
                 if not self._skip(error):
                     raise
-                failures[error.name] += 1
-                needs_trials = failures[error.name] % _FAILURES_BEFORE_TRIALS == 0
-                for service, found in list(self._parsed.items()):
-                    for instance in found if needs_trials else ():
+                service = _service_of(error.key)
+                found = self._parsed[service]
+                failures[service, error.name] += 1
+                if failures[service, error.name] % _FAILURES_BEFORE_TRIALS == 0:
+                    for instance in found:
                         self._try_alone(render, service, instance, error.name)
-                    found[:] = (each for each in found if each["meta"].key not in self.skipped)
+                found[:] = (each for each in found if each["meta"].key not in self.skipped)
 
     def _try_alone(
         self, render: Callable[[], str], service: str, instance: dict[str, Any], name: str
@@ -91,8 +93,7 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         values: dict[str, dict[bytes, tuple[bytes, bytes]]] = defaultdict(dict)
         for prefix in sorted(self._input.prefixes):
             for name, value in self._input.prefixes[prefix].items():
-                service = os.fsdecode((b"/" + prefix + name).split(b"/")[-2])
-                values[service][prefix + name] = value, prefix
+                values[_service_of(prefix + name)][prefix + name] = value, prefix
         return values
 
     def __getitem__(self, name: object) -> list[dict[str, Any]]:
@@ -144,3 +145,7 @@ class Services(Mapping[str, list[dict[str, Any]]]):
 
     def __repr__(self) -> str:
         return repr(dict(self))
+
+
+def _service_of(key: bytes) -> str:
+    return os.fsdecode((b"/" + key).split(b"/")[-2])
