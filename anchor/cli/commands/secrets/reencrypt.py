@@ -164,9 +164,10 @@ def _mapped(paths: Iterable[Path]) -> Iterator[tuple[Path, bytes | mmap.mmap]]:
 
 def _is_text_with_secrets(path: Path, content: bytes | mmap.mmap) -> bool:
     """Warn of a binary file with secrets, such as a backup, which other words would corrupt."""
-    if content.find(UTF_16_PREFIX) < 0 and content.find(b"anchor-age-v1") < 0:
+    has_wide_value = content.find(UTF_16_PREFIX) >= 0  # PowerShell's >> appends one to UTF-8 too.
+    if not has_wide_value and content.find(b"anchor-age-v1") < 0:
         return False
-    is_text = content.find(b"\0\0\0" if is_wide(content[:4]) else b"\0") < 0
+    is_text = content.find(b"\0\0\0" if has_wide_value or is_wide(content[:4]) else b"\0") < 0
     if not is_text:
         print_error(f"warning: {path} was skipped: it has an encrypted value, but is binary")
     return is_text

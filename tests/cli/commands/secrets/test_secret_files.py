@@ -266,6 +266,14 @@ def test_reencrypt_leaves_a_backup_or_a_database_intact(offline, ann, tmp_path, 
     assert b"backup was skipped" in done.stderr
 
 
+def test_reencrypt_fails_for_a_secret_that_powershell_has_appended(offline, ann, tmp_path):
+    (tmp_path / "config").mkdir()
+    (tmp_path / "config/a.env").write_bytes(b"A=1\n" + f"B={word(ann)}\n".encode("utf-16-le"))
+    done = offline("reencrypt", "--file=config", ann.identity, ann.recipient)
+    assert done.returncode == 1
+    assert b"config/a.env: the file mixes UTF-8 and UTF-16" in done.stderr
+
+
 @pytest.mark.parametrize(
     ("before", "separator"),
     [("{} # ann: ", "\n"), ("{}", "\n"), ("{} # ann\n", ""), ("{}\nRECIPIENT=", "")],
