@@ -192,8 +192,9 @@ def installed(file, tmp_path, monkeypatch):
     """The settings file of a service, on a host without systemd."""
     for module in (directories, install, uninstall, service_user):
         monkeypatch.setattr(module, "SETTINGS_FILE", file)
+    unit = "User=root\nGroup=\nSupplementaryGroups=\nSubState=dead"
     for module in (uninstall, service_user):
-        monkeypatch.setattr(module, "systemd", Mock(**{"run.return_value": "User=root"}))
+        monkeypatch.setattr(module, "systemd", Mock(**{"run.return_value": unit}))
     monkeypatch.setattr(uninstall, "_remove_service", Mock(side_effect=AssertionError))
     monkeypatch.setattr(service_user, "UNIT", tmp_path)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
@@ -234,6 +235,17 @@ def test_unreadable_settings_are_not_taken_for_absent_ones(use, content, install
     installed.write_bytes(content)
     with pytest.raises(StartError, match=f"{installed}: .*line 1"):
         use(tmp_path / "typo")
+
+
+def test_backups_in_s3_can_be_read_while_the_settings_are_broken(installed):
+    installed.write_text("dir = /srv\n")
+    service_user.systemd.read_optional.return_value = "AWS_REGION=here\n"
+    with (
+        patch.dict(os.environ, clear=True),
+        patch.object(service_user, "AWS_FILE", installed),
+        service_user.for_backups("s3://bucket/backups"),
+    ):
+        assert os.environ["AWS_REGION"] == "here"
 
 
 @pytest.mark.parametrize(

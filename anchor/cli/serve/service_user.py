@@ -31,8 +31,12 @@ START_HINT = f"To start the service, run: systemctl start {NAME}"
 class _Service:
     user: pwd.struct_passwd
     groups: list[str]  # those that the unit adds
-    directory: Path
     is_started: bool
+
+    @property
+    def directory(self) -> Path:
+        """Its data directory. Raises StartError if the settings are unreadable."""
+        return Path(str(settings_file.read(SETTINGS_FILE).get("dir", DATA_DIRECTORY)))
 
 
 @contextmanager
@@ -86,10 +90,9 @@ def _installed() -> _Service | None:
         user = pwd.getpwnam(unit["User"])
     except (StartError, KeyError):  # systemd is not running, or the unit has no permanent user
         return None
-    directory = Path(str(settings_file.read(SETTINGS_FILE).get("dir", DATA_DIRECTORY)))
     groups = f"{unit['Group']} {unit['SupplementaryGroups']}".split()
     is_started = unit["SubState"] in {"start", "running", "auto-restart"}
-    return _Service(user, groups, directory, is_started)
+    return _Service(user, groups, is_started)
 
 
 @contextmanager
