@@ -65,7 +65,8 @@ jobResources:
 # Spreading over hosts and zones: ScheduleAnyway prefers it, DoNotSchedule requires it.
 spread: {hosts: ScheduleAnyway, zones: ScheduleAnyway}
 
-# These apply to all pods, including those of jobs. Set a field to null to remove its default.
+# These apply to all pods, including those of jobs. Set a field to null to remove its default. On a
+# platform that assigns user IDs, such as OpenShift, do so for runAsUser, runAsGroup and fsGroup.
 podLabels: {}
 podAnnotations: {}
 podSecurityContext:

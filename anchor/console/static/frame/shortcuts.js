@@ -33,6 +33,7 @@ export function showShortcuts(user) {
   const body = facts([
     ...allowedViews(user).map(({ name, title }) => [keys("g", name[0]), `Go to ${title}`]),
     [keys("/"), "Search in this view"],
+    [keys("Ctrl", "Enter"), "Save in an editor"],
     [keys("Esc"), "Close a dialog"],
     [keys("?"), "Show this list"],
   ]);
