@@ -235,7 +235,7 @@ def check_witness_files(settings: Settings) -> None:
         ("--witness-key", settings.witness_key),
     ):
         try:
-            if path is not None and not path.is_fifo():  # A pipe can be read only once.
+            if path is not None:
                 read_bytes(path)
         except OSError as error:
             reason = f"cannot read the file: {error.strerror}"

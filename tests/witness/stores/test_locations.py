@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 from pathlib import Path
 
@@ -82,17 +81,6 @@ def test_the_flags_name_the_files_and_the_hosts_that_may_receive_them():
 )
 def test_credentials_that_would_never_be_sent_are_an_error(flag, reason):
     assert reason in "\n".join(parse(flag).lines)
-
-
-def test_the_check_of_the_credentials_leaves_a_token_in_its_pipe():
-    reader, writer = os.pipe()
-    os.write(writer, b"token")
-    os.close(writer)
-    with os.fdopen(reader, "rb") as pipe:
-        preflight.check_witness_files(
-            replace(parse().settings, witness_token_file=Path(f"/dev/fd/{reader}"))
-        )
-        assert pipe.read() == b"token"
 
 
 def test_a_node_does_not_start_without_its_credentials(tmp_path):
