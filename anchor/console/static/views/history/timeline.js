@@ -76,7 +76,8 @@ export function showTimeline(container, filter, { user, params, navigate, signal
     const next = older !== null && button(items.length ? "Older changes" : "Search older changes",
       { onclick });
     const warning = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;
-    const end = `${hasHidden ? "The records of rollouts and jobs are hidden." : ""} ${start}`.trim();
+    const hidden = hasHidden ? "The records of rollouts and jobs are hidden." : "";
+    const end = `${hidden} ${start}`.trim();
     patch(scroller, warning && h(".history-warning", { key: "warning" }, notice("warn", warning)),
       items.length ? items : nothingFound(filter, older, next, end),
       items.length > 0 && h("footer", { key: "end" }, next || end || "No older changes."));
