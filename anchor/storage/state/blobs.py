@@ -38,7 +38,7 @@ from anchor.storage.errors import (
 from anchor.storage.rocksdb_files import BLOB_SUFFIX
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from contextlib import AbstractContextManager
     from pathlib import Path
 
@@ -117,13 +117,15 @@ def live_files(family: Rdict, path: Path) -> list[BlobFile]:
     ]
 
 
-def check_files(files: Iterable[BlobFile]) -> None:
+def check_files(list_files: Callable[[], list[BlobFile]]) -> None:
     """Raise CorruptionError for a missing or truncated file. RocksDB opens a database with one."""
-    for file in files:
+    for file in list_files():
         expected = _HEADER_BYTES + file.total_bytes + _FOOTER_BYTES
         try:
             actual = file.path.stat().st_size
         except FileNotFoundError:
+            if all(each.path != file.path for each in list_files()):
+                continue  # Opening has started a compaction, which has deleted the file.
             raise CorruptionError(file.path, "is missing") from None
         except OSError as error:
             raise translate_os(error, file.path) from None

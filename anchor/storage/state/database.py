@@ -84,7 +84,7 @@ class RocksState:
         self._may_separate = False
         self._blob_compression = blobs.BlobCompression()
         try:
-            blobs.check_files(self.blob_files())
+            blobs.check_files(self.blob_files)
             if not read_only and separation.allows_separation(self._get_stored(CONFIGURATION_KEY)):
                 self._start_separating()
         except StorageError:

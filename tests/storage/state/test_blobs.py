@@ -19,6 +19,7 @@ from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
 from anchor.storage.torn_tails import without_torn_tails
 from tests.storage.builders import with_protocol
+from tests.support.waiting import eventually
 
 RECORD_BYTES = 20_000
 
@@ -123,6 +124,20 @@ def test_a_missing_or_truncated_file_is_found_when_opening(tmp_path, damage, rea
         with pytest.raises(CorruptionError) as raised:
             RocksState(state.path, read_only=read_only)
         assert raised.value.path == file.path
+
+
+def test_a_file_that_a_compaction_deletes_during_the_check_is_not_missing(state):
+    records = store(state, large_records([0]))
+    (file,) = state.blob_files()
+
+    def list_and_compact():
+        files = state.blob_files()
+        delete(state, records)
+        eventually("the file is deleted", lambda: not file.path.exists())
+        return files
+
+    blobs.check_files(list_and_compact)
+    assert not state.blob_files()
 
 
 def test_the_trial_copy_of_a_torn_state_has_its_blob_files(tmp_path):
