@@ -133,6 +133,7 @@ def test_a_file_that_a_compaction_deletes_during_the_check_is_not_missing(state)
     def list_and_compact():
         files = state.blob_files()
         delete(state, records)
+        state.rewrite()
         eventually("the file is deleted", lambda: not file.path.exists())
         return files
 
