@@ -28,7 +28,7 @@ _Change_co = TypeVar("_Change_co", bound=_Change, covariant=True)
 
 
 class History(Protocol[_Change_co]):
-    """The past of the keys. A prefix that ends with a NUL byte stands for a single key."""
+    """The history of the keys. A prefix that ends with a NUL byte stands for a single key."""
 
     def if_available(self) -> AbstractContextManager[None]:
         """Return a block that is left if a revision is not in the history."""

@@ -119,15 +119,16 @@ def test_the_history_tells_since_when_an_instance_is_lost(web, client):
 
 @pytest.mark.parametrize("healthy", [True, False])
 def test_the_state_after_a_maintenance_begins_at_its_end(web, client, monkeypatch, healthy):
-    monkeypatch.setattr(manager, "REFRESH_SECONDS", 0.01)
     monkeypatch.setattr(maintenance, "ENDING_SECONDS", 3600)
     state = ("healthy",) if healthy else ("failing", "not healthy yet")
     with web.register(healthy=healthy):
         web.wait_for(*state)
-        web.services(ADDRESS, "--maintenance=new disk")
+        assert web.services(ADDRESS, "--maintenance=new disk").code == 0
+        # This applies from the record's next write on. Earlier refreshes could fail the commands.
+        monkeypatch.setattr(manager, "REFRESH_SECONDS", 0.01)
         ended_at = datetime.now(UTC).replace(microsecond=0) + timedelta(hours=1)
         monkeypatch.setattr(plan, "datetime", SimpleNamespace(now=lambda _: ended_at))
-        web.services(ADDRESS, "--resume")
+        assert web.services(ADDRESS, "--resume").code == 0
         web.wait_for(*state)
         assert datetime.fromisoformat(web.listed()[0]["since"]) == ended_at
 
