@@ -9,11 +9,10 @@ import { h } from "../../lib/dom.js";
 import { formatDuration, sentence } from "../../lib/format.js";
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
+import { restingSearch } from "../../lib/search.js";
 import { loadJobs } from "./requests.js";
 
 const RELOAD_MS = 2000; // a job becomes overdue without a write, so a watch would not report it
-const SEARCH_REST = 20; // times the duration of a search, which bounds its load on a large store
-const MAX_REST_MS = 10_000;
 const MAX_JOBS = 200; // that are shown; the filter finds the others
 const USUAL_PREFIX = "jobs/";
 const TONES = { lost: "bad", overdue: "bad", failed: "bad", running: "info", ok: "good" };
@@ -27,18 +26,8 @@ const COLUMNS = [
 /** Fill `root` until `signal` is aborted. Return a function to call when the URL has changed. */
 export function showJobs(root, context, signal) {
   const parameter = () => context.params.get("prefix") ?? "";
-  let search = null;
-
-  async function load(roundSignal) {
-    const [prefix, start] = [parameter(), performance.now()];
-    if (search?.prefix !== prefix || start > search.restsUntil) {
-      const found = await loadJobs(parseSpelling(prefix), roundSignal);
-      const end = performance.now();
-      const restMs = Math.min(MAX_REST_MS, SEARCH_REST * (end - start));
-      search = { ...found, prefix, restsUntil: end + restMs };
-    }
-    return search;
-  }
+  const find = restingSearch(loadJobs);
+  const load = (roundSignal) => find(parameter(), roundSignal);
 
   function render({ jobs, isComplete, prefix }) {
     const wanted = prefix || USUAL_PREFIX;

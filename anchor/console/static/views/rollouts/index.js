@@ -9,6 +9,7 @@ import { printable } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { formatCount, plural, sentence } from "../../lib/format.js";
 import { bytesOf, endpointsFlag, parseSpelling, shellWord, spell } from "../../lib/keys.js";
+import { restingSearch } from "../../lib/search.js";
 import { failureParts } from "./failure.js";
 import { findRollouts, readRollout } from "./requests.js";
 
@@ -16,8 +17,6 @@ const RELOAD_MS = 1000;
 const MAX_ROLLOUTS = 20;
 const MAX_PAUSES = 5;
 const USUAL_PREFIX = "rollouts/";
-const SEARCH_REST = 20; // times the duration of a search, which bounds its load on a large store
-const MAX_REST_MS = 10_000; // so that one slow response does not hide new rollouts for long
 const TONES = new Map(Object.entries({
   current: "good", applying: "info", held: "warn", unhealthy: "warn", failed: "bad", broken: "bad",
 }));
@@ -31,16 +30,12 @@ const COLUMNS = [
 /** Show the rollouts whose names start with the URL's prefix in `root`. */
 export function mount(root, context) {
   const parameter = () => context.params.get("prefix") ?? "";
-  let [search, known] = [null, null];
+  const find = restingSearch(findRollouts);
+  let known = null;
 
   async function load(signal) {
-    const [prefix, start] = [parameter(), performance.now()];
-    if (search?.prefix !== prefix || start > search.restsUntil) {
-      const found = await findRollouts(parseSpelling(prefix), signal);
-      const end = performance.now();
-      const restMs = Math.min(MAX_REST_MS, SEARCH_REST * (end - start));
-      search = { ...found, prefix, restsUntil: end + restMs };
-    }
+    const prefix = parameter();
+    const search = await find(prefix, signal);
     const names = search.names.slice(0, MAX_ROLLOUTS);
     const { revision } = await getJson("/revision", { signal });
     const inputs = JSON.stringify([revision, names]);
