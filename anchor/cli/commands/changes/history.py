@@ -66,10 +66,13 @@ def log(client: Client, plan: RunSubcommand) -> int:
     is_exact, with_values = "--exact" in plan.switches, "--values" in plan.switches
     with_expiring = "--no-expiring" not in plan.switches
     query = LogQuery(prefix_of(plan), is_exact, since, until, limit, with_values, with_expiring)
+    author, hides_records = plan.options.get("author"), _hides_records(plan)
     with open_source(client, plan) as source:
-        chosen = LogFilter(source, plan.options.get("author"), hides_records=_hides_records(plan))
+        chosen = LogFilter(source, author, hides_records=hides_records)
+        if author is not None or hides_records:  # An archive parses each change again for a filter.
+            query = query._replace(keeps=chosen.shows)
         try:
-            changes = source.log(query._replace(keeps=chosen.shows))
+            changes = source.log(query)
         except Compacted:
             note_archive(client)
             raise
@@ -77,7 +80,7 @@ def log(client: Client, plan: RunSubcommand) -> int:
         if plan.as_json:
             write_json_lines(map(change_fields, changes))
         elif not write_log(changes if lists_all else fold_bench(changes)) and sys.stdout.isatty():
-            subject = "no changes by this author" if "author" in plan.options else "no changes"
+            subject = "no changes" if author is None else "no changes by this author"
             print_note(f"{subject} in {'this period' if since else 'the retained history'}")
     if chosen.has_hidden_records:
         print_note("the records of rollouts and jobs are hidden; --records shows them")
