@@ -300,8 +300,8 @@ def measure(row: str, inputs: Inputs) -> Cost:
 
 def ratios(tiny: Cost, usual: Cost, large: Cost) -> list[float]:
     """Return by how much each figure grows from the usual to the large input."""
-    figures = zip(tiny, usual, large, NOISE, strict=True)
-    return [(last - first) / max(middle - first, least) for first, middle, last, least in figures]
+    metrics = zip(tiny, usual, large, NOISE, strict=True)
+    return [(last - first) / max(middle - first, least) for first, middle, last, least in metrics]
 
 
 def run_row(title: str, sizes: list[Inputs]) -> bool:

@@ -23,7 +23,7 @@ def test_a_click_selects_a_row_in_either_table():
         assert name in dashboard.marked()[1]
 
 
-def test_the_cursor_follows_its_job_and_many_jobs_leave_room_for_the_locks():
+def test_the_cursor_follows_its_job_and_many_jobs_leave_space_for_the_locks():
     dashboard = jobs_screen().type("j")
     dashboard.store.job_rows[:0] = [JobRow(b"jobs/%d" % n, "ok", "") for n in range(50)]
     advance(dashboard, 5)
