@@ -60,7 +60,7 @@ LATE_MODULES = (
     "anchor.cli.archive.backup_file",
     "anchor.cli.archive.source",
     "anchor.cli.importer.validation",
-    "anchor.cli.undo.runs",
+    "anchor.cli.planned_writes.runs",
 )
 # Releases have these instead of some of the above.
 FORMER_MODULES = (

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from anchor.cli.undo.conflicts import UndoChecker
-from anchor.cli.undo.plan import Plan, State
+from anchor.cli.planned_writes.conflicts import UndoChecker
+from anchor.cli.planned_writes.plan import Plan, State
 from anchor.client import Client
 from anchor.conventions.jobs import Record
 from anchor.conventions.rollouts import Attempt, Version, encode

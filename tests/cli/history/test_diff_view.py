@@ -5,9 +5,9 @@ import random
 import pytest
 
 from anchor.cli.commands.read_write.watch import _format_text
+from anchor.cli.planned_writes.excerpts import describe_values
 from anchor.cli.terminal.line_diff import hunks
 from anchor.cli.terminal.value_diff import value_lines
-from anchor.cli.undo.excerpts import describe_values
 from anchor.client import Change, Entry
 from anchor.reports.lines import Style
 from tests.support.ciphertexts import ENCRYPTED, ROTATED

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.undo.coordination import ImportGuard
+from anchor.cli.planned_writes.coordination import ImportGuard
 from anchor.client import Client, ClientError, CommitUnknown, Key, Refused
 from anchor.client.http.responses import is_transient
 from tests.cli.processes import COMMAND, environment, run

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Tested
 
-_UNDO, _REVERT = "tests/cli/undo/test_undo.py", "tests/cli/undo/test_revert.py"
+_UNDO, _REVERT = "tests/cli/planned_writes/test_undo.py", "tests/cli/planned_writes/test_revert.py"
 
 UNDO = (
     Mutant(
         "undo-unconditional",
         "undo overwrites a change that comes just before its transaction",
-        "cli/undo/writer.py",
+        "cli/planned_writes/writer.py",
         '"if": [*conditions, *more_conditions]',
         '"if": [*more_conditions]',
         Tested(
@@ -21,7 +21,7 @@ UNDO = (
     Mutant(
         "revert-ignores-new-keys",
         "revert succeeds although a key was created just before its transaction",
-        "cli/undo/writer.py",
+        "cli/planned_writes/writer.py",
         "transaction(batch, guard)",
         "transaction(batch)",
         Tested(
@@ -32,7 +32,7 @@ UNDO = (
     Mutant(
         "undo-revives-locks",
         "undo writes the key of a released lock again, without its lease",
-        "cli/undo/plan.py",
+        "cli/planned_writes/plan.py",
         "if old is not None and old.expires:",
         "if old is not None and new is not None and old.expires:",
         Tested(f"{_UNDO}::test_locks_are_neither_released_nor_revived", "Skipped 1 key"),

@@ -121,7 +121,7 @@ def diff(client: Client, plan: RunSubcommand) -> int:
 
 def _diff_prefixes(client: Client, plan: RunSubcommand) -> int:
     from anchor.cli.commands.load_save.environments import compare  # noqa: PLC0415 - slow to import
-    from anchor.cli.undo.secret_comparison import SecretComparison  # noqa: PLC0415 - the same
+    from anchor.cli.planned_writes.secret_comparison import SecretComparison  # noqa: PLC0415 - the same
 
     first, second = map(os.fsencode, plan.operands)
     secrets = SecretComparison(plan.options.get("identity"))

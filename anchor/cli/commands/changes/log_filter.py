@@ -57,7 +57,7 @@ class LogFilter:
         return self._has_records.get(place, False)
 
     def _holds_record(self, change: HistoryChange, *, is_turn: bool) -> bool:
-        from anchor.cli.undo.coordination import is_record  # noqa: PLC0415 - slow to import
+        from anchor.cli.planned_writes.coordination import is_record  # noqa: PLC0415 - slow to import
 
         since, until = Point(change.revision - 1), Point(change.revision)
         query = LogQuery(change.key, is_exact=True, since=since, until=until, with_values=True)

@@ -16,11 +16,11 @@ from anchor.cli.options import value_types
 from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand, check_name
+from anchor.cli.planned_writes.dialog import show_origin
 from anchor.cli.remote.history import note_restriction
 from anchor.cli.remote.shell_commands import arguments_for, with_program
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
-from anchor.cli.undo.dialog import show_origin
 from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry

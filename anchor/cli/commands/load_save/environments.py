@@ -2,7 +2,7 @@
 
 A key's *name* is what follows its prefix. If one prefix contains the other, as ``shop/`` contains
 ``shop/eu/``, the keys of the inner one do not count as names of the outer one. ``copy`` is an
-import whose input comes from the cluster (:mod:`anchor.cli.undo.planned_import`).
+import whose input comes from the cluster (:mod:`anchor.cli.planned_writes.planned_import`).
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from anchor.cli.options.options import (
     switch,
 )
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, check_prefix_pair
+from anchor.cli.planned_writes.clashes import new_clashes
+from anchor.cli.planned_writes.coordination import COORDINATION_SWITCH, SkippedKeys, is_record
+from anchor.cli.planned_writes.plan import MEMORY_BYTES, PlanFileError, State, differences
+from anchor.cli.planned_writes.planned_import import Input, Renaming, write_input
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, PRECONDITION_FAILED, USAGE
-from anchor.cli.undo.clashes import new_clashes
-from anchor.cli.undo.coordination import COORDINATION_SWITCH, SkippedKeys, is_record
-from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError, State, differences
-from anchor.cli.undo.planned_import import Input, Renaming, write_input
 from anchor.client.entries import page_of
 from anchor.client.partial_listing import readable_pages
 from anchor.conventions.effects import Effect
@@ -45,8 +45,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.cli.undo.plan import Plan
-    from anchor.cli.undo.secret_comparison import SecretComparison
+    from anchor.cli.planned_writes.plan import Plan
+    from anchor.cli.planned_writes.secret_comparison import SecretComparison
     from anchor.client import Client, Difference, Entry
 
 _ALL_SWITCH = switch("all", "with --yes and without names, also overwrite existing keys")
@@ -187,10 +187,10 @@ class _Selection:
             )
 
 
-def copy(client: Client, plan: RunSubcommand) -> int:
+def copy(client: Client, request: RunSubcommand) -> int:
     """Run ``copy``, and report file errors."""
     try:
-        return _copy(client, plan)
+        return _copy(client, request)
     except BrokenPipeError:
         raise
     except OSError as error:
@@ -201,9 +201,9 @@ def copy(client: Client, plan: RunSubcommand) -> int:
         return fail("copy", str(error), error.code)
 
 
-def _copy(client: Client, plan: RunSubcommand) -> int:
-    source, target = map(os.fsencode, plan.operands[:2])
-    selection = _Selection(source, plan.operands[2:])
+def _copy(client: Client, request: RunSubcommand) -> int:
+    source, target = map(os.fsencode, request.operands[:2])
+    selection = _Selection(source, request.operands[2:])
     entries = _own_entries(client.items(selection.prefix), source, target)
 
     @cache  # A copy that only updates keys need not list the prefixes.
@@ -219,8 +219,8 @@ def _copy(client: Client, plan: RunSubcommand) -> int:
             return fail("copy", _describe_unmatched(source, selection.unmatched), NOT_FOUND)
         selection.print_notes()
         title = f"Copy {_show(source)} to {_show(target)}"
-        review = partial(_review, plan, list_names)
-        return write_input(client, plan, wanted, title, needs_confirmation=True, review=review)
+        review = partial(_review, request, list_names)
+        return write_input(client, request, wanted, title, needs_confirmation=True, review=review)
 
 
 def _review(request: RunSubcommand, list_names: Callable[[], _Names], plan: Plan) -> list[str]:
@@ -245,17 +245,17 @@ def _review(request: RunSubcommand, list_names: Callable[[], _Names], plan: Plan
     ]
 
 
-def _check_overwrite(plan: RunSubcommand, key: bytes) -> None:
+def _check_overwrite(request: RunSubcommand, key: bytes) -> None:
     """Raise _RejectedError if a script gives no names, because its list may just be empty."""
-    is_unattended = YES_SWITCH.flag in plan.switches and not plan.is_dry_run
-    if is_unattended and not plan.operands[2:] and _ALL_SWITCH.flag not in plan.switches:
+    is_unattended = YES_SWITCH.flag in request.switches and not request.is_dry_run
+    if is_unattended and not request.operands[2:] and _ALL_SWITCH.flag not in request.switches:
         cause = f"no names were given, and {_show(key)} would be overwritten"
         raise _RejectedError(cause, "name the keys to copy, or pass --all", USAGE)
 
 
-def _check_deletion(plan: RunSubcommand, missing: bytes, key: bytes) -> None:
+def _check_deletion(request: RunSubcommand, missing: bytes, key: bytes) -> None:
     """A script may take its names from ``diff``, which also lists those of the target alone."""
-    if _DELETE_SWITCH.flag not in plan.switches:
+    if _DELETE_SWITCH.flag not in request.switches:
         advice = f"to delete {_show(key)}, pass {_DELETE_SWITCH.flag}"
         raise _RejectedError(f"no key matches {_show(missing)}", advice, NOT_FOUND)
 

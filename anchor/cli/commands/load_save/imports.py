@@ -1,7 +1,7 @@
 """The ``import`` subcommand, which writes the keys and values of a file or a directory.
 
 ``import`` validates the whole file first, so a file that it rejects changes nothing. Unless it has
-to compare the file with the cluster (:mod:`anchor.cli.undo.planned_import`), it then sends blocks
+to compare the file with the cluster (:mod:`anchor.cli.planned_writes`), it then sends blocks
 of lines. After any failure, every acknowledged block was applied, and the block in flight may have
 been applied in part. A block is resent only if a node responded that it stopped processing it;
 otherwise a delayed copy could overwrite later writes.
@@ -51,6 +51,10 @@ from anchor.cli.options.options import (
 )
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.planned_writes.coordination import COORDINATION_SWITCH, ImportGuard
+from anchor.cli.planned_writes.plan import PlanFileError
+from anchor.cli.planned_writes.planned_import import import_changes
+from anchor.cli.planned_writes.runs import UndoableRun
 from anchor.cli.remote.secret_lines import plain_keys, with_values
 from anchor.cli.remote.secrets import check_plain_writes
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
@@ -61,10 +65,6 @@ from anchor.cli.terminal.streams import (
     file_size,
     open_seekable,
 )
-from anchor.cli.undo.coordination import COORDINATION_SWITCH, ImportGuard
-from anchor.cli.undo.plan import PlanFileError
-from anchor.cli.undo.planned_import import import_changes
-from anchor.cli.undo.runs import UndoableRun
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, printable

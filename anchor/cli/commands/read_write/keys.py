@@ -299,7 +299,7 @@ def _warn_if_registered(client: Client, plan: RunSubcommand, key: bytes) -> None
 
 def _delete_prefix(client: Client, plan: RunSubcommand) -> int:
     """Delete the keys with a prefix. The count comes first in the result, for scripts."""
-    from anchor.cli.undo.runs import UndoableRun  # noqa: PLC0415 - keeps get and put fast
+    from anchor.cli.planned_writes.runs import UndoableRun  # noqa: PLC0415 - keeps get and put fast
 
     prefix, count, revision, has_more = os.fsencode(plan.operands[0]), 0, 0, True
     with UndoableRun(client, plan, plan.options.get("message"), prefix) as run:

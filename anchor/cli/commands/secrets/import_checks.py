@@ -8,11 +8,11 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from anchor.cli.planned_writes.coordination import is_record
 from anchor.cli.remote.secret_lines import puts
 from anchor.cli.remote.secrets import encrypted, has_stray_newline, reject_ciphertext
 from anchor.cli.terminal.errors import SecretError, print_error
 from anchor.cli.terminal.output import ERROR
-from anchor.cli.undo.coordination import is_record
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import ENCRYPTION_MARKER, describe_unusable_secret, printable
 from anchor.formats.ciphertext import TOOLS, other_tool

@@ -1,4 +1,4 @@
-// Plans the undo of one revision, by the rules of the command line (anchor/cli/undo).
+// Plans the undo of one revision, by the rules of the command line (anchor/cli/planned_writes).
 // tests/console/test_shared_rules.py runs both against the same cases.
 
 import { getJson } from "../../lib/api.js";

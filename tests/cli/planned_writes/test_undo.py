@@ -12,8 +12,8 @@ from anchor.cli.commands.changes.undo import parse_revisions
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.client import Key
+from tests.cli.planned_writes.keys import agreeing_after, at_batch, newest, state
 from tests.cli.processes import COMMAND, environment, run
-from tests.cli.undo.keys import agreeing_after, at_batch, newest, state
 
 pytestmark = pytest.mark.system
 

@@ -9,7 +9,7 @@ import pytest
 from anchor.cli.parse import parse_command_line
 from anchor.client.encryption import encrypt
 from tests.backup.locations.keys import new_identity
-from tests.cli.undo.keys import agreeing_after, load, newest, state
+from tests.cli.planned_writes.keys import agreeing_after, load, newest, state
 
 pytestmark = pytest.mark.system
 

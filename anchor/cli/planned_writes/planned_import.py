@@ -1,7 +1,7 @@
 """``import`` with ``--prefix``, ``--dry-run`` or ``--prune``, and ``copy``: write what differs.
 
 The input is compared with the cluster at one revision. The differences become a plan, which is
-previewed, checked for conflicts and written like that of ``revert`` (:mod:`anchor.cli.undo`).
+previewed, checked for conflicts and written like that of ``revert``.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.options.options import ALLOW_PLAIN_SWITCH, EXIT_CODE_SWITCH
+from anchor.cli.planned_writes.conflicts import RevertChecker, UndoChecker
+from anchor.cli.planned_writes.coordination import ImportGuard, SkippedKeys
+from anchor.cli.planned_writes.dialog import Wording, carry_out, new_plan
+from anchor.cli.planned_writes.plan import MEMORY_BYTES
+from anchor.cli.planned_writes.secret_comparison import SecretComparison
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import DIFFERENT, OK
-from anchor.cli.undo.conflicts import RevertChecker, UndoChecker
-from anchor.cli.undo.coordination import ImportGuard, SkippedKeys
-from anchor.cli.undo.dialog import Wording, carry_out, new_plan
-from anchor.cli.undo.plan import MEMORY_BYTES
-from anchor.cli.undo.secret_comparison import SecretComparison
 from anchor.client.entries import Difference
 from anchor.client.http.responses import bytes_of
 from anchor.conventions.json_fields import parse_request
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.importer.readers import ImportSource
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.cli.undo.plan import Plan
+    from anchor.cli.planned_writes.plan import Plan
     from anchor.client import Client, Entry
 
 _MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.

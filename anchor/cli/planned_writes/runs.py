@@ -17,9 +17,9 @@ from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Self
 
+from anchor.cli.planned_writes.plan import MEMORY_BYTES, PlanFileError
 from anchor.cli.remote.shell_commands import command_line, uses_token_variable
 from anchor.cli.terminal.errors import print_error, print_note
-from anchor.cli.undo.plan import MEMORY_BYTES, PlanFileError
 from anchor.client import ClientError, Refused
 from anchor.client.entries import Difference
 from anchor.conventions.effects import Effect

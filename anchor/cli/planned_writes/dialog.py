@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.options.options import ALLOW_PLAIN_SWITCH
+from anchor.cli.planned_writes.coordination import COORDINATION_SWITCH
+from anchor.cli.planned_writes.excerpts import describe_values, diff_lines
+from anchor.cli.planned_writes.plan import Plan, State
+from anchor.cli.planned_writes.runs import UndoableRun
+from anchor.cli.planned_writes.writer import Writer, batches
 from anchor.cli.remote.secrets import plain_text_error
 from anchor.cli.terminal.errors import fail, print_error, print_note
 from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED, USAGE, ask
 from anchor.cli.terminal.printer import write_lines
 from anchor.cli.terminal.progress import Progress
-from anchor.cli.undo.coordination import COORDINATION_SWITCH
-from anchor.cli.undo.excerpts import describe_values, diff_lines
-from anchor.cli.undo.plan import Plan, State
-from anchor.cli.undo.runs import UndoableRun
-from anchor.cli.undo.writer import Writer, batches
 from anchor.client import ClientError, CommitUnknown
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, printable
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.cli.parse.actions import RunSubcommand
-    from anchor.cli.undo.conflicts import Checker, Conflict
-    from anchor.cli.undo.plan import Step
+    from anchor.cli.planned_writes.conflicts import Checker, Conflict
+    from anchor.cli.planned_writes.plan import Step
     from anchor.client import Client
     from anchor.client.entries import HistoryChange
 

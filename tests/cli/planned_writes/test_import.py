@@ -8,7 +8,7 @@ from base64 import b64encode
 import pytest
 
 from anchor.cli.parse import parse_command_line
-from tests.cli.undo.keys import agreeing_after, newest, state
+from tests.cli.planned_writes.keys import agreeing_after, newest, state
 
 pytestmark = pytest.mark.system
 

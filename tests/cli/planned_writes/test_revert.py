@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from anchor.cli.undo.plan import differences, is_skipped
+from anchor.cli.planned_writes.plan import differences, is_skipped
 from anchor.client import Key
-from tests.cli.undo.keys import agreeing_after, at_batch, load, newest, state
+from tests.cli.planned_writes.keys import agreeing_after, at_batch, load, newest, state
 from tests.client.fakes import Act, FakeNode, json_reply
 from tests.support.waiting import eventually
 

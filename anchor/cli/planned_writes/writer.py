@@ -11,8 +11,8 @@ from base64 import b64encode
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from anchor.cli.planned_writes.plan import State
 from anchor.cli.terminal.errors import print_error
-from anchor.cli.undo.plan import State
 from anchor.client import Compacted, PreconditionFailed, Refused
 from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
 from anchor.conventions.effects import Effect
@@ -21,9 +21,9 @@ from anchor.reports.lines import show_key
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from anchor.cli.undo.conflicts import Checker
-    from anchor.cli.undo.plan import Plan, Step
-    from anchor.cli.undo.runs import UndoableRun
+    from anchor.cli.planned_writes.conflicts import Checker
+    from anchor.cli.planned_writes.plan import Plan, Step
+    from anchor.cli.planned_writes.runs import UndoableRun
     from anchor.client import Client
 
 _GUARDED_ATTEMPTS = 3

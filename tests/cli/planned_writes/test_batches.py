@@ -7,11 +7,11 @@ import tracemalloc
 import pytest
 
 from anchor.api.kv.transactions import MAX_BYTES
+from anchor.cli.planned_writes import plan, writer
 from anchor.cli.terminal import progress
-from anchor.cli.undo import plan, writer
 from anchor.client import Client, Key
 from anchor.fsm import MAX_OPERATIONS
-from tests.cli.undo.keys import at_batch, interrupt, load, newest, state
+from tests.cli.planned_writes.keys import at_batch, interrupt, load, newest, state
 from tests.cluster.processes import running_cluster
 from tests.support.scale import scaled
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from anchor.cli.planned_writes.coordination import SkippedKeys
 from anchor.cli.terminal.errors import SecretError, print_note
 from anchor.cli.terminal.output import ERROR
-from anchor.cli.undo.coordination import SkippedKeys
 from anchor.client import DecryptionError
 from anchor.conventions.text import counted, is_encrypted
 

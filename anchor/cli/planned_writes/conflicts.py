@@ -7,12 +7,12 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.undo.plan import State
+from anchor.cli.planned_writes.plan import State
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-    from anchor.cli.undo.plan import Plan, Step
+    from anchor.cli.planned_writes.plan import Plan, Step
     from anchor.client import Client
     from anchor.client.entries import HistoryChange
 

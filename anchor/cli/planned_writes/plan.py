@@ -17,7 +17,7 @@ from os import SEEK_CUR
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from anchor.cli.undo.coordination import SkippedKeys, is_record
+from anchor.cli.planned_writes.coordination import SkippedKeys, is_record
 from anchor.client.entries import Difference
 from anchor.conventions.text import is_encrypted
 

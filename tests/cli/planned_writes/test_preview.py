@@ -6,10 +6,10 @@ import re
 
 import pytest
 
+from anchor.cli.planned_writes.clashes import new_clashes
+from anchor.cli.planned_writes.dialog import print_preview
+from anchor.cli.planned_writes.plan import Plan
 from anchor.cli.terminal.value_diff import value_lines
-from anchor.cli.undo.clashes import new_clashes
-from anchor.cli.undo.dialog import print_preview
-from anchor.cli.undo.plan import Plan
 from anchor.client import Entry
 from anchor.conventions.text import printable_lines
 from tests.support.ciphertexts import ENCRYPTED

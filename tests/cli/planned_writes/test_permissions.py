@@ -8,8 +8,8 @@ import subprocess
 import pytest
 
 from anchor.client import Client, Key
+from tests.cli.planned_writes.keys import load, newest, state
 from tests.cli.processes import COMMAND, environment, run
-from tests.cli.undo.keys import load, newest, state
 from tests.cluster.harness.secure import running_secure_cluster
 from tests.security.pki import create_pki
 

@@ -1,0 +1,1 @@
+"""Tests of the planned writes: ``undo``, ``revert``, ``import`` and ``copy``."""
