@@ -52,7 +52,7 @@ __all__ = [
     "with_run",
 ]
 
-VERSION = "0.11.0"
+VERSION = "0.12.0"
 
 
 WATCH_PROGRESS_MS = 300_000
