@@ -1,11 +1,9 @@
-"""The arithmetic that turns observations into failures and tables."""
+"""The arithmetic that turns observations into failures."""
 
 from __future__ import annotations
 
 from tests.availability.cases import CASES, FAULTS, each_fault_once
 from tests.availability.outcomes import Outcome, longest_gap, longest_run, names_a_path
-from tests.benchmarks.comparison.results import Row
-from tests.benchmarks.publishing.availability import summary
 
 
 def test_a_success_outside_the_fault_does_not_count():
@@ -35,12 +33,3 @@ def test_the_default_selection_has_each_fault_once():
     cases = each_fault_once(seed=0)
     assert sorted(case.fault for case in cases) == sorted(FAULTS)
     assert all(CASES[str(case)] == case for case in cases)
-
-
-def test_the_summary_counts_missed_targets_and_names_what_got_worse():
-    rows = [
-        Row(name, "", 0, {"anchor": [{"put": ours}], "0.8.0": [{"put": 1}]})
-        for name, ours in (("similar", 1.5), ("slower", 4))
-    ]
-    assert "| **Cases above the target** | 1 | 0 |" in summary(rows)
-    assert summary(rows).endswith("0.8.0: `slower`.")

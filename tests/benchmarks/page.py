@@ -10,15 +10,7 @@ import argparse
 import re
 from pathlib import Path
 
-from tests.benchmarks.publishing import (
-    availability,
-    chart,
-    deployments,
-    overload,
-    saved,
-    summary,
-    tables,
-)
+from tests.benchmarks.publishing import chart, deployments, overload, saved, summary, tables
 from tests.cluster.processes import ROOT
 
 PAGES = [
@@ -31,7 +23,6 @@ TABLES = {  # the formatter of each published section
     "workloads": tables.rates,
     "failover": tables.gaps,
     "clients": tables.waits,
-    "availability": availability.published,
     "footprint": tables.values,
     "distance": tables.latencies,
     "disks": deployments.disk_rates,

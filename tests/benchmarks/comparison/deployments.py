@@ -17,6 +17,8 @@ DISK_ROWS = {
     "update-1": ROWS["update-1"],
     "put": ROWS["put"],
     "update": ROWS["update"],
+    "txn": ROWS["txn"],
+    "lock": ROWS["lock"],
 }
 PRODUCTION_ROWS = "put-1", "put", "get-1", "get"
 
