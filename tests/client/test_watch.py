@@ -287,6 +287,26 @@ def test_on_lost_is_called_once_per_outage(
     assert [type(error) for error in lost] == [Unreachable]
 
 
+def test_closing_a_watch_ends_its_attempts_to_reconnect(virtual_sleep: RecordedSleep) -> None:
+    lost: list[ClientError] = []
+
+    def respond(seen: ReceivedRequest) -> Reply | Act:
+        if not seen.target.startswith("/watch"):
+            return Act.SERVE
+        if len(node.seen) == 1:
+            return watch_reply(put(4, "k"))
+        watch.close()
+        return problem(503, "no_leader", retryable=True)
+
+    with (
+        FakeNode(respond) as node,
+        Client(node.endpoint, timeout=10, sleep=virtual_sleep) as client,
+    ):
+        watch = client.watch("k", on_lost=lost.append)
+        assert [change.revision for change in watch] == [4]
+    assert (len(node.seen), lost) == (2, [])
+
+
 @pytest.mark.parametrize("revision", ["", "x", "-1", "\u00b2"])
 def test_invalid_x_revision_header_raises_refused(revision: str) -> None:
     with (

@@ -246,7 +246,7 @@ class ResumingWatch:
             parameters["since"] = str(self._received_revision)
         request = Request("GET", f"/watch?{urlencode(parameters)}", is_streaming=True)
         budget = TimeBudget.start(*self._timeouts)
-        response = await self._caller.call(request, budget, avoided)
+        response = await self._caller.call(request, budget, avoided, lambda: self._closed)
         if response.stream is None:
             raise not_anchor(response)
         if not response.headers.get("X-Revision", "").isdecimal():
@@ -279,6 +279,8 @@ class ResumingWatch:
             try:
                 self._response = await self._open(self._used_endpoints)
             except ClientError as error:
+                if self._closed:
+                    return
                 if self._revocation and isinstance(error, Refused) and error.status == 401:
                     revoked = Refused(error.code, self._revocation, error.status)
                     revoked.details = {**error.details, "revoked": True}
