@@ -198,6 +198,7 @@ def main() -> None:
             while not is_done():
                 time.sleep(0.1)
                 live.process_messages()
+                dashboard.draw(COLUMNS, LINES)  # some parts poll only while they are drawn
 
         def save_image(name: str) -> None:
             canvas = dashboard.draw(COLUMNS, LINES)

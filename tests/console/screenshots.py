@@ -4,7 +4,7 @@ Each view is shown in both themes and at phone width, first with an empty cluste
 and load. A view can have parameters, as in ``keys?key=config/checkout/settings``. The names
 in ``SCENES`` stand for states of the table of settings, which need the data.
 
-``examples/console.png`` is the light result of ``cluster --only full --wait 60 --height 676
+``examples/console.png`` is the light result of ``cluster --only full --wait 60 --height 734
 --scale 1.5 --warm-up 20``, on an idle machine. ``examples/compare.png`` is that of
 ``settings-compare --only full``.
 """
