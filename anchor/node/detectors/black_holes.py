@@ -48,9 +48,11 @@ class BlackHoleGuard:
         self._transport = transport
         self._events = events
         self._notify = notify
-        self._is_cut_off = False
+        self._was_cut_off = False  # at the last poll
         self._commit_index = 0
-        self._committed_ticks = self._leader_ticks = self._notified_ticks = 0
+        self._committed_ticks = 0  # when this node last committed, or had nothing to commit
+        self._leader_ticks = 0  # when it last knew a leader
+        self._notified_ticks = 0  # when it last asked the leader to probe
         self.reason = ""  # why the node is not ready, or empty
 
     def probe_voters(self) -> dict[str, object]:
@@ -62,36 +64,35 @@ class BlackHoleGuard:
     def poll(self) -> None:
         """Update the readiness and the right to campaign, and step down if that helps."""
         raft, transport = self._raft, self._transport
+        self._record_progress()
+        voters = raft.configuration.voters | raft.configuration.voters_outgoing
+        blocked = set(filter(transport.has_black_hole, voters))
+        others = blocked.union(filter(transport.connected, voters))  # blocked ones reconnect often
+
+        is_cut_off = bool(blocked) and self._cannot_commit_with(others - blocked | {raft.id})
+        is_stalled = self._timeouts_since(self._committed_ticks) >= 1
+        if is_cut_off and (is_stalled or not self._was_cut_off):
+            self._make_way_for(others)
+        raft.abstains = is_cut_off and self._expects_leader_among(others)
+        self._was_cut_off = is_cut_off
+
+        self.reason = _describe(blocked) if is_cut_off or raft.leader_id in blocked else ""
+        if raft.leader_id in blocked:
+            self._ask_to_probe(raft.leader_id)
+
+    def _record_progress(self) -> None:
+        raft = self._raft
         if raft.commit_index != self._commit_index or raft.commit_index == raft.last_log_index:
             self._commit_index, self._committed_ticks = raft.commit_index, raft.now_ticks
         if raft.leader_id is not None:
             self._leader_ticks = raft.now_ticks
-        voters = raft.configuration.voters | raft.configuration.voters_outgoing
-        blocked = set(filter(transport.has_black_hole, voters))
-        others = blocked.union(filter(transport.connected, voters))  # blocked ones reconnect often
-        was_cut_off = self._is_cut_off
-        self._is_cut_off = bool(blocked) and self._cannot_commit_with(others - blocked | {raft.id})
-        is_stalled = self._timeouts_since(self._committed_ticks) >= 1
-        if self._is_cut_off and (is_stalled or not was_cut_off):
-            self._make_way_for(others)
-        needs_witness = raft.configuration.witness and not raft.configuration.is_quorum(others)
-        limit = WITNESS_LEADERLESS_TIMEOUTS if needs_witness else LEADERLESS_TIMEOUTS
-        raft.abstains = self._is_cut_off and self._timeouts_since(self._leader_ticks) < limit
-        self.reason = ""
-        if self._is_cut_off or raft.leader_id in blocked:
-            self.reason = (
-                f"large packets from this node do not reach {', '.join(sorted(blocked))}; "
-                "check the MTU of the network"
-            )
-        if raft.leader_id in blocked and self._timeouts_since(self._notified_ticks) >= 1:
-            self._notified_ticks = raft.now_ticks
-            self._notify(raft.leader_id)
 
     def _cannot_commit_with(self, member_ids: set[str]) -> bool:
         raft = self._raft
         if raft.configuration.is_quorum(member_ids) or raft.sole_holders:
             return False
-        if self._is_cut_off or not raft.configuration.is_quorum_with_witness(member_ids):
+        # The witness gets some time to help, unless that has failed already.
+        if self._was_cut_off or not raft.configuration.is_quorum_with_witness(member_ids):
             return True
         return self._timeouts_since(self._committed_ticks) >= WITNESS_COMMIT_TIMEOUTS
 
@@ -103,5 +104,25 @@ class BlackHoleGuard:
             self._events.emit("election", message, logging.WARNING)
             raft.step_down()
 
+    def _expects_leader_among(self, others: set[str]) -> bool:
+        """Return False once these voters have had enough time to elect a leader."""
+        configuration = self._raft.configuration
+        needs_witness = configuration.witness and not configuration.is_quorum(others)
+        limit = WITNESS_LEADERLESS_TIMEOUTS if needs_witness else LEADERLESS_TIMEOUTS
+        return self._timeouts_since(self._leader_ticks) < limit
+
+    def _ask_to_probe(self, leader_id: str) -> None:
+        """Notify the leader, at most once per election timeout."""
+        if self._timeouts_since(self._notified_ticks) >= 1:
+            self._notified_ticks = self._raft.now_ticks
+            self._notify(leader_id)
+
     def _timeouts_since(self, ticks: int) -> float:
         return (self._raft.now_ticks - ticks) / self._raft.options.election_timeout_ticks
+
+
+def _describe(blocked: set[str]) -> str:
+    return (
+        f"large packets from this node do not reach {', '.join(sorted(blocked))}; "
+        "check the MTU of the network"
+    )
