@@ -17,6 +17,24 @@ The old records also lack an issuer that was removed later, or that has lost a p
 
 All other records are opaque here. Those that describe the running cluster (alarms, permissive
 members, login keys and the fetched keys of issuers) are omitted, as in a backup.
+
+Example
+=======
+
+Cluster A is restored to a point at which it had the users ann and bob, and the tokens 1 and 2.
+Later A removed bob, and failed. Its successor B began from an old backup file, and a rehearsal R
+ran beside B.
+
+=============  =====================  =====================  ==================================
+Timeline       First records          Last records           Effect
+=============  =====================  =====================  ==================================
+A, restored    ann, bob, 1, 2         ann, 1, 2              The latest records start from here.
+B, successor   ann, bob, 1, 2, 9      ann, bob, 1, 2, 9, 3   It adds 3, but neither bob nor 9.
+R, rehearsal   ann, 1, 2              ann, eve, 1            It revokes 2, and does not add eve.
+=============  =====================  =====================  ==================================
+
+The latest records are ann, 1 and 3. The old records are ann, bob and 1. One warning says that R has
+other users, and another that B did not begin with A's last records.
 """
 
 from __future__ import annotations
@@ -75,32 +93,33 @@ def decide_access(
     """Combine the restored timeline with its ``later`` relatives, which are ordered by age.
 
     ``newest`` is the last successor, or ``own`` if there is no single one. ``current`` are the
-    timelines that have had keys, and that none has replaced.
+    timelines that have had keys, and that none has replaced. They only cause warnings.
     """
-    at_point = own.first
-    revocations: Records = {}
-    for each in (own, *later):
-        revocations |= _revocations(each.first, each.last)
-    revocations |= _last_removals(each.last for each in (own, *later))
+    at_point, relatives = own.first, (own, *later)
     warnings = [
         f"cluster {other.cluster} has other users or tokens, but is not known to have "
         f"replaced cluster {newest.cluster}, so {RISK}"
         for other in current
         if other.last != newest.last
     ]
-    latest = saved(newest.last | revocations)
-    if newest is not own:
-        continued = _continued(own.last, [each for each in later if each.is_successor])
-        known = at_point.keys() | newest.last.keys()
-        merged = saved({name: continued[name] for name in known & continued.keys()} | revocations)
-        if merged != latest or continued.keys() - known:
-            warnings.append(
-                f"cluster {newest.cluster} has replaced cluster {own.cluster}, but did not "
-                "begin with its last users and tokens; check 'token list' and 'user list'"
-            )
-        latest = merged
+
+    # Only the restored timeline and its successors grant access.
+    successors = [] if newest is own else [each for each in later if each.is_successor]
+    continued = _continued(own.last, successors)
+    known = at_point.keys() | newest.last.keys()
+    granted = {name: record for name, record in continued.items() if name in known}
+
+    # Every relative can take it away.
+    revocations = _all_revocations(relatives)
+    latest = saved(granted | revocations)
     old = saved(at_point | revocations | _issuer_revocations(at_point, latest))
-    blocks = _standing_blocks((own, *later), newest)
+    blocks = _standing_blocks(relatives, newest)
+
+    if granted != continued or latest != saved(newest.last | revocations):
+        warnings.append(
+            f"cluster {newest.cluster} has replaced cluster {own.cluster}, but did not "
+            "begin with its last users and tokens; check 'token list' and 'user list'"
+        )
     old, latest = _with_blocks(old, blocks), _with_blocks(latest, blocks)
     return AccessChoice(at_point, old, latest, newest.cluster, warnings)
 
@@ -134,6 +153,14 @@ def _continued(records: Records, successors: Iterable[Timeline]) -> Records:
         else:
             records = saved(records | changes_between(each.first, each.last))
     return records
+
+
+def _all_revocations(timelines: Sequence[Timeline]) -> Records:
+    """Return the changes that revoke each token and certificate that a timeline has revoked."""
+    changes: Records = {}
+    for each in timelines:
+        changes |= _revocations(each.first, each.last)
+    return changes | _last_removals(each.last for each in timelines)
 
 
 def _revocations(first: Records, last: Records) -> Records:

@@ -100,3 +100,14 @@ def test_the_latest_and_the_old_records(case):
     access = decide_access(own, case.later, newest, current)
     assert (access.latest, access.old) == (records(case.latest), records(case.old))
     assert [case.warning in each for each in access.warnings] == ([True] if case.warning else [])
+
+
+def test_the_example_in_the_docstring():
+    own = Timeline(ORIGINAL, records(ALL), records("ann 1 2"))
+    successor = from_file(f"{ALL} 9", f"{ALL} 9 3")
+    rival = from_archive("ann 1 2", "ann eve 1", THIRD, is_successor=False)
+    access = decide_access(own, [successor, rival], successor, [successor, rival])
+    assert (access.latest, access.old) == (records("ann 1 3"), records("ann bob 1"))
+    first, second = access.warnings
+    assert RIVAL in first
+    assert OUTDATED in second
