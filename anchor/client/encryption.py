@@ -16,7 +16,13 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client.errors import DecryptionError
 from anchor.conventions.files import KEEP_BYTES, read_text
-from anchor.conventions.text import ENCRYPTION_MARKER, check_whole_word, is_encrypted, printable
+from anchor.conventions.text import (
+    ENCRYPTION_MARKER,
+    check_whole_word,
+    first_word,
+    is_encrypted,
+    printable,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -25,10 +31,6 @@ _AGE_IDENTITY_PREFIX = "AGE-SECRET-KEY-1"
 _SSH_IDENTITY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]+-----", re.DOTALL)
 # What >> makes of a file without a final newline. A comment may also mention a key on purpose.
 _JOINED_RECIPIENT = re.compile(r"[A-Za-z0-9](age1[a-z0-9]{58}|ssh-(?:ed25519|rsa) AAAA\S+)")
-# A word ends with its padding; only older versions of b64decode stop there. A comment or a stray
-# quote may follow, but a program must not get only the password of WORD@db/shop.
-_END_OF_WORD = re.compile(rb"(?<==)(?![\s\\]*=)")
-_CONTINUED_WORD = re.compile(rb"[^=]*+=[^\s\\]*[A-Za-z0-9]")
 _SSH_KINDS = "an SSH key of type Ed25519 or RSA (2048 to 4096 bits)"
 
 
@@ -77,15 +79,13 @@ def _decrypt(value: bytes, identity: str | os.PathLike[str] | None) -> bytes:
         identities = _identities_in(path)
     except ValueError as error:
         raise ValueError(f"{subject}: {error}") from None
-    if _CONTINUED_WORD.match(value):
-        check_whole_word(value)
-    word, plain = _END_OF_WORD.split(value, maxsplit=1)[0], BytesIO()
+    word, plain = first_word(value), BytesIO()
     try:
         # pyrage.decrypt is quadratic in the recipients: 20 times slower than this for 200.
         file = BytesIO(b64decode(word[len(ENCRYPTION_MARKER) :]))
         age.decrypt_io(file, plain, [each for _, each in identities])
     except (age.DecryptError, OSError, ValueError):
-        check_whole_word(value)
+        check_whole_word(value)  # A damaged word is the more exact reason.
         raise ValueError(f"it was not encrypted for the {subject}, or is truncated") from None
     return plain.getvalue()
 

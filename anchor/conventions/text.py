@@ -21,6 +21,7 @@ ENCRYPTED_PREFIX = ENCRYPTION_MARKER + b"YWdlLWVuY3J5cHRpb24ub3JnL3Yx"  # age's 
 _WORD_START = ENCRYPTION_MARKER + b"YWdl"
 UTF_16_PREFIX = b"\0".join(bytes([each]) for each in ENCRYPTED_PREFIX)  # in either byte order
 _MIN_AGE_TAIL_BYTES = 44 + 16 + 16  # the header's MAC and newline, the nonce, and one chunk's tag
+_NOT_ONE_WORD = "it is truncated, or other text follows the encrypted word"
 
 
 def printable(text: str, limit: int | None = None) -> str:
@@ -66,6 +67,20 @@ def is_encrypted(value: bytes) -> bool:
     return value.startswith(ENCRYPTED_PREFIX)
 
 
+def first_word(value: bytes) -> bytes:
+    """Return an encrypted value up to the end of its Base64 padding, or all of it if it has none.
+
+    That drops a comment or a stray quote, at which only older versions of ``b64decode`` stop.
+    Raises ValueError if the text goes on, because a program must not get only the password of
+    ``WORD@db/shop``.
+    """
+    start, padding, rest = value.partition(b"=")
+    if re.match(rb"[^\s\\]*[A-Za-z0-9]", rest):
+        raise ValueError(_NOT_ONE_WORD)
+    more_padding = re.match(rb"[\s\\=]*=", rest)  # It may be wrapped or escaped.
+    return start + padding + (more_padding[0] if more_padding else b"")
+
+
 def check_whole_word(value: bytes) -> None:
     """Raise ValueError unless a value is exactly one encrypted word.
 
@@ -79,7 +94,7 @@ def check_whole_word(value: bytes) -> None:
         has_payload = len(file.partition(b"\n--- ")[2]) >= _MIN_AGE_TAIL_BYTES
         if is_encrypted(value) and is_all_text and has_payload:
             return
-    raise ValueError("it is truncated, or other text follows the encrypted word")
+    raise ValueError(_NOT_ONE_WORD)
 
 
 def describe_unusable_secret(value: bytes) -> str | None:
