@@ -6,6 +6,7 @@ previewed, checked for conflicts and written like that of ``revert``.
 
 from __future__ import annotations
 
+import marshal
 import os
 import shlex
 import tempfile
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from anchor.client import Client, Entry
 
 _MAX_EXPIRING_BYTES = 2 << 20  # A larger value may not fit a transaction.
+_SIZE_BYTES = 4  # precedes each state in the spool
 
 
 class Wanted(NamedTuple):
@@ -60,41 +62,56 @@ class Renaming(NamedTuple):
 
 
 class Input:
-    """The last line of each key. Only the keys are in memory; the lines are in ``spool``."""
+    """The last state that was added for each key. Add all keys before reading any.
 
-    def __init__(self, content: ImportSource, renaming: Renaming, spool: IO[bytes]) -> None:
+    Only the keys are in memory; the states are in ``spool``.
+    """
+
+    def __init__(self, renaming: Renaming, spool: IO[bytes]) -> None:
+        self._renaming = renaming
         self._spool = spool
         self._offsets: dict[bytes, int] = {}
+        self.prefix = renaming.new
         self.ignored = 0
-        """The number of lines whose keys are not below the old prefix."""
+        """The number of names that are not below the old prefix."""
+        self.lock_keys: set[bytes] = set()
+        self.skipped_paths: tuple[bytes, ...] = ()
+
+    def add(self, name: bytes, state: Wanted) -> None:
+        """Set the state of the key for this name. Raises ImportFormatError or OSError."""
+        keys = self._renaming.apply([name])
+        if not any(keys):  # An empty name, such as Consul's folder, is no key.
+            self.ignored += 1
+            return
+        if len(key := keys[0]) > MAX_KEY_BYTES:
+            shown = printable(show_key(key), 60)
+            raise ImportFormatError(f"the key {shown} exceeds {MAX_KEY_BYTES} bytes")
+        record = marshal.dumps(tuple(state))
+        self._offsets[key] = self._spool.tell()
+        self._spool.write(len(record).to_bytes(_SIZE_BYTES) + record)
+
+    def add_file(self, content: ImportSource) -> None:
+        """Add the lines of a validated file, and its findings. Raises as ``add`` does."""
         for line in (each for chunk in content.chunks for each in chunk.split(b"\n")):
             if fields := parse_request(line):
                 name = fields.get("key", fields.get("delete"))
-                keys = renaming.apply([bytes_of(name, fields.get("key_encoding", "utf-8"))])
-                if not any(keys):  # An empty name, such as Consul's folder, is no key.
-                    self.ignored += 1
-                    continue
-                if len(key := keys[0]) > MAX_KEY_BYTES:
-                    shown = printable(show_key(key), 60)
-                    raise ImportFormatError(f"the key {shown} exceeds {MAX_KEY_BYTES} bytes")
-                self._offsets[key] = spool.tell()
-                spool.write(line + b"\n")
-        self.keys = sorted(self._offsets)
-        self.prefix = renaming.new
-        findings = content.findings
-        self.lock_keys = set(renaming.apply(findings.lock_keys))
-        self.skipped_paths = tuple(renaming.apply(each + b"/" for each in findings.skipped_paths))
+                self.add(bytes_of(name, fields.get("key_encoding", "utf-8")), _state_in(fields))
+        findings, rename = content.findings, self._renaming.apply
+        self.lock_keys = set(rename(findings.lock_keys))
+        self.skipped_paths = tuple(rename(each + b"/" for each in findings.skipped_paths))
 
     def __getitem__(self, key: bytes) -> Wanted:
         self._spool.seek(self._offsets[key])
-        fields = parse_request(self._spool.readline())
-        if "delete" in fields:
-            return Wanted(None, {})
-        value = bytes_of(fields["value"], fields.get("encoding", "utf-8"))
-        expiry = {name: fields[name] for name in ("ttl", "session") if name in fields}
-        if expiry and len(value) > _MAX_EXPIRING_BYTES:
+        record = self._spool.read(int.from_bytes(self._spool.read(_SIZE_BYTES)))
+        state = Wanted(*marshal.loads(record))  # noqa: S302 - written by ``add``
+        if state.expiry and len(state.value or b"") > _MAX_EXPIRING_BYTES:
             raise ImportFormatError(f"{show_key(key)} is too large to expire; use put --ttl")
-        return Wanted(value, expiry)
+        return state
+
+    @cached_property
+    def keys(self) -> list[bytes]:
+        """All keys, in order."""
+        return sorted(self._offsets)
 
     @cached_property
     def has_secrets(self) -> bool:
@@ -115,6 +132,13 @@ class Input:
             yield key, self[key], None
 
 
+def _state_in(fields: dict[str, str]) -> Wanted:
+    if "delete" in fields:
+        return Wanted(None, {})
+    value = bytes_of(fields["value"], fields.get("encoding", "utf-8"))
+    return Wanted(value, {name: fields[name] for name in ("ttl", "session") if name in fields})
+
+
 def import_changes(
     client: Client, request: RunSubcommand, content: ImportSource, on_read: Callable[[], None]
 ) -> int:
@@ -125,7 +149,8 @@ def import_changes(
     prefix, prunes = os.fsencode(request.options.get("prefix", "")), "--prune" in request.switches
     renaming = Renaming(os.fsencode(request.options.get("strip-prefix", "")), prefix)
     with tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool:
-        wanted = Input(content, renaming, spool)
+        wanted = Input(renaming, spool)
+        wanted.add_file(content)
         on_read()
         _check_selection(wanted, renaming.old, prunes=prunes)
         if wanted.keys and prefix and "strip-prefix" not in request.options:

@@ -7,18 +7,16 @@ import whose input comes from the cluster (:mod:`anchor.cli.planned_writes.plann
 
 from __future__ import annotations
 
-import json
 import os
 import shlex
 import sys
 import tempfile
 from dataclasses import replace
 from functools import cache, partial
-from itertools import accumulate, chain
+from itertools import accumulate
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.importer.readers import ImportSource
 from anchor.cli.options.options import (
     ALLOW_PLAIN_SWITCH,
     DRY_RUN_SWITCH,
@@ -30,15 +28,14 @@ from anchor.cli.parse.subcommands import CommandLine, Subcommand, check_prefix_p
 from anchor.cli.planned_writes.clashes import new_clashes
 from anchor.cli.planned_writes.coordination import COORDINATION_SWITCH, SkippedKeys, is_record
 from anchor.cli.planned_writes.plan import MEMORY_BYTES, PlanFileError, State, differences
-from anchor.cli.planned_writes.planned_import import Input, Renaming, write_input
+from anchor.cli.planned_writes.planned_import import Input, Renaming, Wanted, write_input
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, PRECONDITION_FAILED, USAGE
 from anchor.client.entries import page_of
 from anchor.client.partial_listing import readable_pages
 from anchor.conventions.effects import Effect
-from anchor.conventions.json_fields import bytes_field
 from anchor.conventions.text import counted, is_encrypted, joined, printable
-from anchor.formats.text import Findings, ImportFormatError
+from anchor.formats.text import ImportFormatError
 from anchor.reports.lines import show_key
 
 if TYPE_CHECKING:
@@ -137,24 +134,8 @@ class _Selection:
         self._skipped_secrets = SkippedKeys()
         self._copied_secrets = SkippedKeys()
 
-    def lines(self, entries: Iterable[Entry]) -> Iterator[bytes]:
-        """Yield the chosen entries as the lines of an import."""
-        for entry in entries:
-            if self._takes(entry):
-                key = bytes_field("key", "key_encoding", entry.key)
-                yield json.dumps(key | bytes_field("value", "encoding", entry.value)).encode()
-
-    def deletions(self, list_names: Callable[[], _Names]) -> Iterator[bytes]:
-        """Yield the lines that delete the unmatched names which only the target has."""
-        if not (candidates := self.unmatched - self._directories - {b""}):
-            return
-        names = list_names()
-        # An empty source is probably mistyped, and would turn each name into a deletion.
-        for name in candidates & (names.target - names.source) if names.source else ():
-            self.unmatched.remove(name)
-            yield json.dumps(bytes_field("delete", "key_encoding", self._source + name)).encode()
-
-    def _takes(self, entry: Entry) -> bool:
+    def offer(self, entry: Entry) -> bool:
+        """Remove the names that an entry matches from ``unmatched``. Return whether to copy it."""
         name = entry.key.removeprefix(self._source)
         directories = accumulate((part + b"/" for part in name.split(b"/")[:-1]), initial=b"")
         matches = self._directories.intersection(directories)
@@ -170,6 +151,14 @@ class _Selection:
         is_named = name in self._names
         (self._copied_secrets if is_named else self._skipped_secrets).add(name)
         return is_named
+
+    def deletions(self, list_names: Callable[[], _Names]) -> set[bytes]:
+        """Return the unmatched names that only the target has, once all entries were offered."""
+        if not (candidates := self.unmatched - self._directories - {b""}):
+            return set()
+        names = list_names()
+        # An empty source is probably mistyped, and would turn each name into a deletion.
+        return candidates & (names.target - names.source) if names.source else set()
 
     def print_notes(self) -> None:
         """Report the keys that were left out, and the secrets that were not."""
@@ -212,11 +201,16 @@ def _copy(client: Client, request: RunSubcommand) -> int:
             _permanent_names(client, source, target), _permanent_names(client, target, source)
         )
 
-    lines = chain(selection.lines(entries), selection.deletions(list_names))
     with tempfile.SpooledTemporaryFile(MEMORY_BYTES) as spool:
-        wanted = Input(ImportSource(lines, Findings()), Renaming(source, target), spool)
-        if selection.unmatched:
-            return fail("copy", _describe_unmatched(source, selection.unmatched), NOT_FOUND)
+        wanted = Input(Renaming(source, target), spool)
+        for entry in entries:
+            if selection.offer(entry):
+                wanted.add(entry.key, Wanted(entry.value, {}))
+        deletions = selection.deletions(list_names)
+        for name in deletions:
+            wanted.add(source + name, Wanted(None, {}))
+        if unknown := selection.unmatched - deletions:
+            return fail("copy", _describe_unmatched(source, unknown), NOT_FOUND)
         selection.print_notes()
         title = f"Copy {_show(source)} to {_show(target)}"
         review = partial(_review, request, list_names)
