@@ -259,7 +259,7 @@ def shell_command(text: str) -> str:
     return text
 
 
-def directory(text: str) -> Path:
+def path(text: str) -> Path:
     """Parse a file or directory path, expanding ``~``."""
     if not text:
         raise ValueError("the path is empty")
@@ -406,7 +406,7 @@ def location(text: str) -> Path | str:
     """Parse a directory into a path, or ``s3://BUCKET/PREFIX`` into a string."""
     match = re.fullmatch(r"([A-Za-z][A-Za-z0-9+]*://)([^/]*)(.*)", text, re.DOTALL)
     if match is None:
-        return directory(text)
+        return path(text)
     scheme, bucket, prefix = match[1].lower(), match[2], match[3].rstrip("/")
     if scheme != S3_SCHEME:
         raise ValueError(
@@ -451,7 +451,7 @@ def recipients_file(text: str) -> tuple[str, ...]:
     from anchor.client.encryption import read_key_file  # noqa: PLC0415 - rarely needed
 
     keys: list[str] = []
-    for number, line in enumerate(read_key_file(directory(text)), 1):
+    for number, line in enumerate(read_key_file(path(text)), 1):
         # The comment of an SSH key may contain commas.
         items = [line] if line.startswith(_SSH_KEY_TYPES) else _items(line)
         try:
@@ -505,7 +505,7 @@ def witness_location(text: str) -> str:
     if re.match(r"[\w.+-]+:", text):  # a URL, or a mistyped one
         return absolute_witness_location(text)
     try:
-        return absolute_witness_location(os.path.abspath(directory(text)))  # noqa: PTH100 - drops ..
+        return absolute_witness_location(os.path.abspath(path(text)))  # noqa: PTH100 - drops ..
     except OSError:
         raise ValueError("the working directory is gone; use an absolute path") from None
 

@@ -49,7 +49,7 @@ DEFAULT_PORT = 7001
 
 _CLIENT_CONFIG = CONFIG_OPTION._replace(name=setting_name(CLIENT_CONFIG_VARIABLE))
 # Only the path, because most subcommands must work without the file.
-_RECIPIENTS_PATH = RECIPIENT_OPTIONS[1]._replace(parse=value_types.directory)
+_RECIPIENTS_PATH = RECIPIENT_OPTIONS[1]._replace(parse=value_types.path)
 _CLIENT_SETTINGS = {
     each.name: each for each in (*SUBCOMMAND_OPTIONS, IDENTITY_OPTION, _RECIPIENTS_PATH)
 }

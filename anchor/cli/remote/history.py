@@ -183,7 +183,7 @@ REVISION_OPTION = Option(
 )  # fmt: skip
 
 INFO_OPTIONS = (
-    Option("identity", "FILE", value_types.directory, OWN,
+    Option("identity", "FILE", value_types.path, OWN,
            "the private key of encrypted backups, as written by age-keygen"),
     Option("cluster-id", "ID", value_types.cluster_id, OWN,
            "the cluster to read, if the location has several"),

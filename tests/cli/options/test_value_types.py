@@ -122,10 +122,10 @@ def test_endpoints_may_be_urls() -> None:
 def test_path_expands_the_home_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     """A shell does not expand ``--dir=~/x``."""
     monkeypatch.setenv("HOME", "/home/alice")
-    assert value_types.directory("~/x") == Path("/home/alice/x")
+    assert value_types.path("~/x") == Path("/home/alice/x")
     for text in ("", "a\0b", "~no-such-user-here/x"):
         with pytest.raises(ValueError, match="path"):
-            value_types.directory(text)
+            value_types.path(text)
 
 
 @given(st.text(max_size=200))

@@ -230,7 +230,7 @@ def _directory_operand(operands: Sequence[str], action: str, problems: list[str]
         problems.append(f"secure {action}: usage: secure {action} DIR")
         return Path()
     try:
-        return value_types.directory(operands[0])
+        return value_types.path(operands[0])
     except ValueError as error:
         problems.append(f"secure {action}: {error}")
         return Path()

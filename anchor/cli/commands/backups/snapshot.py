@@ -237,7 +237,7 @@ def _file_operand(action: str, operand: str, problems: list[str]) -> Path:
         name = printable(operand, 80)
         problems.append(f"snapshot save: {name} is not a file name; name the backup's file")
     try:
-        return value_types.directory(operand)
+        return value_types.path(operand)
     except ValueError as error:
         problems.append(f"snapshot {action}: {error}")
         return Path()

@@ -228,7 +228,7 @@ _OPTIONS = (
     Option("allow", "NAME", _names, OWN,
            "let a key set this variable although it chooses which code runs; may be repeated",
            "list"),
-    Option("cache", "FILE", value_types.directory, OWN,
+    Option("cache", "FILE", value_types.path, OWN,
            "keep the last good variables in this private file, and start with them if the cluster "
            "is unreachable or its keys are bad"),
     IDENTITY_OPTION,

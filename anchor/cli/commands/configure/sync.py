@@ -74,7 +74,7 @@ def sync(client: Client, plan: RunSubcommand) -> int:
         if options["to"] == _STDOUT:
             _preview(client, prefixes, plan, reporter)
             return OK
-        path = value_types.directory(options["to"]).absolute()
+        path = value_types.path(options["to"]).absolute()
         with explained(path):
             journal = Journal(Destination(path, options.get("mode"), is_directory=is_directory))
         target = FileTarget(
@@ -188,11 +188,11 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
 
 
 def _format_by_name(text: str) -> str | None:
-    return "dir" if os.path.isdir(value_types.directory(text)) else format_of(text)  # noqa: PTH112
+    return "dir" if os.path.isdir(value_types.path(text)) else format_of(text)  # noqa: PTH112
 
 
 def _path(text: str) -> str:
-    value_types.directory(text)
+    value_types.path(text)
     return text  # with any final slash
 
 
@@ -278,7 +278,7 @@ SUBCOMMANDS = {
             Option("format", "FORMAT", OutputFormat(RAW, *FORMATS), OWN,
                    f"one of {', '.join(FORMATS)}, or raw for the exact value of one key, which "
                    "replaces PREFIX"),
-            Option("template", "FILE", value_types.directory, OWN,
+            Option("template", "FILE", value_types.path, OWN,
                    "render this Jinja2 template, which gets 'keys', 'instances', 'services', "
                    "'hostname' and 'env'"),
             Option("mode", "MODE", _mode, OWN,

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 MAX_SECRETS_FILE_BYTES = 64 << 20
 
 _FILE_OPTION = Option(
-    "file", "FILE", value_types.directory, OWN, "print this whole file, with its secrets in clear"
+    "file", "FILE", value_types.path, OWN, "print this whole file, with its secrets in clear"
 )
 
 

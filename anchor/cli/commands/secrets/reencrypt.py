@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 _MAX_ATTEMPTS = 10
 _FILE_OPTION = Option(
-    "file", "PATH", value_types.directory, OWN,
+    "file", "PATH", value_types.path, OWN,
     "rewrite the values in this file or directory instead of a prefix",
 )  # fmt: skip
 
