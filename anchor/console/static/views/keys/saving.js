@@ -22,6 +22,9 @@ const CHANGE_BYTES = 64;
 const WAS_SAVED = "The earlier attempt was saved. These changes come on top of it.";
 
 /**
+ * The dialog changes three fields: `base` and `seen` when it finds a newer version, and `bytes`
+ * when the user drops a change. An editor shows the results in its `resume`.
+ *
  * @typedef {object} Change
  * @property {string} key
  * @property {object|null} base The stored Entry. The key is written only over this version.
