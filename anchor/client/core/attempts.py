@@ -73,7 +73,9 @@ class TimeBudget:
 class Attempts:
     """The state of one call's attempts. It decides when the call fails, and with which error."""
 
-    def __init__(self, request: Request, budget: TimeBudget) -> None:
+    def __init__(
+        self, request: Request, budget: TimeBudget, is_canceled: Callable[[], bool]
+    ) -> None:
         self.excluded: set[str] = set()  # endpoints that would repeat their error
         self.responded: list[str] = []  # in this round
         self.is_resolving = False  # whether this round has left a DNS lookup running
@@ -82,6 +84,7 @@ class Attempts:
         self.budget = budget
         self._overload_delays: Delays | None = None
         self._request = request
+        self._is_canceled = is_canceled
         self._last_error: ClientError | None = None
         self._deadline = budget.connect_deadline
         self._key_expires_at = math.inf  # when the idempotency key may expire
@@ -149,7 +152,8 @@ class Attempts:
     def _check(self, deadline: float) -> None:
         deadline = min(deadline, self._key_expires_at)
         needed_seconds = 0.0 if self._is_outcome_unknown else self._needed_seconds
-        if self._last_error is not None and clock() + needed_seconds >= deadline:
+        is_over = clock() + needed_seconds >= deadline or self._is_canceled()
+        if self._last_error is not None and is_over:
             raise self._error(self._last_error) from None
 
     def end_round(self) -> None:
