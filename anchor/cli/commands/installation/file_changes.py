@@ -7,7 +7,7 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.system.fsync import atomic_write, sync_directory
+from anchor.system.fsync import atomic_write, sync_ancestors, sync_directory
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,6 +29,7 @@ class FileChanges:
                 return False
             os.link(path, _previous(path), follow_symlinks=False)
         path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        sync_ancestors(path.parent)
         self.paths.append(path)
         with atomic_write(path) as file:
             os.fchmod(file.fileno(), mode)

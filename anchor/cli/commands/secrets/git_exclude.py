@@ -58,3 +58,4 @@ def _append_line(path: Path, line: bytes) -> None:
         file.flush()
         sync(file.fileno())
     sync_directory(path.parent)
+    sync_directory(path.parent.parent)
