@@ -1,0 +1,25 @@
+"""The guard against plain text looks at every key, however many there are."""
+
+import json
+
+import pytest
+
+from tests.cli.commands.secrets.secret_keys import ann, key
+from tests.cli.in_process import anchor, app, client, endpoint
+
+__all__ = ["anchor", "ann", "app", "client", "endpoint", "key"]
+
+pytestmark = pytest.mark.system
+
+
+@pytest.mark.parametrize("keys_before", [128, 4096, 4096 + 128])  # a batch, a group, and both
+def test_an_import_stops_at_a_secret_after_many_new_keys(
+    anchor, client, app, key, tmp_path, keys_before
+):
+    secret = client.get(key)
+    keys = [*(f"{app}new/{number:04}" for number in range(keys_before)), key]
+    file = tmp_path / "keys.jsonl"
+    file.write_text("".join(json.dumps({"key": each, "value": "plain"}) + "\n" for each in keys))
+    done = anchor("import", file)
+    assert (done.code, client.get(key), client.get(keys[0])) == (4, secret, None)
+    assert f"{key} is encrypted, and plain text would replace it" in done.err
