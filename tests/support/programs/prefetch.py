@@ -20,7 +20,7 @@ from tests.etcd.control_plane import kubeadm
 from tests.etcd.gateway.lua import unpack_lua
 from tests.kubernetes.programs import helm
 from tests.packaging import bare_host, interpreters
-from tests.support.programs import minio, openssh, prometheus, pypi, seaweedfs
+from tests.support.programs import minio, openssh, prometheus, pypi, seaweedfs, strace
 
 STEPS = {
     "etcd 3.5": partial(servers.program, "etcd"),
@@ -31,6 +31,7 @@ STEPS = {
     "MinIO": minio.program,
     "Prometheus": prometheus.prometheus,
     "OpenSSH": openssh.unpack,
+    "strace": strace.command,
     "another Python": partial(interpreters.find_python, interpreters.OTHERS[-1]),
     "Python 3.9": partial(interpreters.find_python, "3.9"),
     "the newest Python": partial(interpreters.find_python, interpreters.TOO_NEW),
