@@ -49,8 +49,7 @@ def check_and_stop(node, trace):
 
 def test_a_bootstrap_snapshots_backups_a_join_and_a_witness(tmp_path):
     root = tmp_path.resolve() / "disk"
-    for name in ("backups", "witness"):
-        (root / name).mkdir(parents=True)
+    (root / "backups").mkdir(parents=True)
     flags = "--snapshot-entries=20", f"--backup-to={root}/backups", "--backup-continuous"
     with Cluster(root / "data", 1, *flags) as cluster:
         (first,) = cluster.nodes
