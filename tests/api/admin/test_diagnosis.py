@@ -50,6 +50,15 @@ def test_a_user_learns_nothing_about_unreadable_keys_and_causes_no_denial(app):
     assert not app.authorizer.audit.denials
 
 
+@pytest.mark.parametrize("topic", ["rollouts", "jobs", "services"])
+def test_a_topic_passes_only_if_all_of_its_keys_are_readable(app, topic):
+    around_gap = (b"", f"{topic}/b".encode()), (f"{topic}/c".encode(), None)
+    app.add_user("some", Permissions(around_gap, sees_state=True))
+    denied, *others = summaries(app, "some")
+    assert denied == ("denied", f"{topic} not checked")
+    assert [result for result, _ in others] == ["pass", "pass"]
+
+
 def test_a_service_without_a_healthy_instance_is_found_among_too_many(app, monkeypatch):
     monkeypatch.setattr(service_counts, "MAX_SERVICES", 1)
     put(app, keys_of("a", "a:1", "healthy") | keys_of("b", "a:1", "maintenance"))

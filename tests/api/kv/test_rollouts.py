@@ -78,6 +78,20 @@ def test_a_caller_learns_nothing_about_keys_that_it_may_not_read(app):
     assert get(app, "outsider") == get(app, "some", "?name=rollouts/b") == nothing
 
 
+@pytest.mark.parametrize("has_turn", [False, True])
+@pytest.mark.parametrize("may_read_turns", [False, True])
+def test_an_attempt_has_failed_only_if_its_turn_is_seen_to_be_over(app, has_turn, may_read_turns):
+    revision = put(app, "shop/v", "new")
+    attempt = Attempt("1", "web1", revision, {"shop/": digest_of({b"v": b"new"})}, ["shop/"])
+    put(app, "rollouts/a/attempts/1", encode(attempt))
+    if has_turn:
+        put(app, "rollouts/a/turn/1", "")
+    readable = b"rollouts/" if may_read_turns else b"rollouts/a/attempts/"
+    app.add_user("some", Permissions((prefix_range(readable),), sees_state=True))
+    has_failed = may_read_turns and not has_turn
+    assert ("failed" in [each["state"] for each in get(app, "some")["rollouts"]]) == has_failed
+
+
 def test_a_name_selects_one_rollout_anywhere(app):
     for name in ("fleet", "fleet/hosts/nested", "fleet2"):
         fail(app, name)

@@ -12,12 +12,16 @@ import subprocess
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+from anchor.agent.runner.supervisor import Stopped
+from anchor.cli.commands.coordinate import cron as cron_command
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand
-from anchor.client import Client
+from anchor.client import Client, internal
+from anchor.client.ticks.protocol import TickProtocol
 from anchor.conventions.jobs import Record
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import is_running, running_cluster
@@ -177,6 +181,20 @@ def test_a_stop_of_cron_is_no_failure(node):
         assert process.wait() == -signal.SIGTERM
     job = job_of(node, "stopped")
     assert (job["last"], job["problem"]) == (None, None)
+
+
+def test_a_stop_records_an_outcome_that_an_outage_has_delayed(monkeypatch):
+    """A process would race with its next retry, so the signal and the requests are simulated."""
+    protocol, client = mock.create_autospec(TickProtocol, instance=True), mock.MagicMock()
+    client.attach_mock(protocol, "protocol")
+    client.ticks.return_value.__next__.side_effect = [mock.sentinel.tick, Stopped]
+    monkeypatch.setattr(internal, "tick_protocol", lambda _: protocol)
+    monkeypatch.setattr(cron_command, "_run_command", lambda *_: (3, "exited with 3"))
+    for name in ("Supervisor", "exit_by_signal", "logging"):
+        monkeypatch.setattr(cron_command, name, mock.MagicMock())
+    cron_command.run(client, parse_command_line(["cron", "n", "@daily", "--", "sh"], {}, "anchor"))
+    finish = mock.call.protocol.finish(3, "exited with 3")
+    assert client.method_calls[1:] == [finish, mock.call.protocol.flush(), mock.call.close()]
 
 
 def test_a_run_that_a_lock_skips_is_no_failure_but_the_same_code_of_its_command_is(node):

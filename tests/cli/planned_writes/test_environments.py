@@ -1,5 +1,6 @@
 """``diff`` of two prefixes, ``copy``, and the import of another environment's export."""
 
+import itertools
 import json
 import re
 import shlex
@@ -297,6 +298,16 @@ def test_a_dry_run_reports_drift_from_a_file(anchor, client, app, secret, tmp_pa
     client.put(f"{app}EXTRA", "1")
     assert codes() == [8, 8]
     assert "the values are not shown" in anchor(*words, "--dry-run").err
+
+
+@pytest.mark.parametrize("is_secret", [False, True])
+def test_a_ttl_on_either_side_is_drift(anchor, client, app, secret, tmp_path, is_secret):
+    value, file = secret(b"x") if is_secret else b"x", tmp_path / "shop.jsonl"
+    for stored, wanted in itertools.product([{}, {"ttl": 600}], [{}, {"ttl": "10m"}]):
+        client.put(f"{app}k", value, **stored)
+        file.write_text(json.dumps({"key": "k", "value": value.decode(), **wanted}))
+        result = anchor("import", file, "--prefix", app, "--dry-run", "--exit-code")
+        assert result.code == (8 if stored or wanted else 0), (stored, wanted)
 
 
 def test_an_empty_source_is_an_error(anchor, app, prod):
