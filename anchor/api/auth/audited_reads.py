@@ -4,6 +4,11 @@ Authorization passes the requests that it allows to the parts in this module, in
 the node. They therefore see every API and fast path, no denied request, and only the ranges that
 the caller may read. Without the flag, none of them is created.
 
+A record ends with the kind of the read. ``get`` covers keys and ranges at any revision, including
+those that a transaction returns, the comparisons of etcd's read-only transactions, service
+instances and etcd's hashes. ``condition`` and ``transaction`` cover what a write compares or may
+read in any branch, and ``previous values`` a write with etcd's ``prev_kv``.
+
 A record names the audited part of the requested range, whether or not it holds any keys, and
 even if the request fails later. A request that reads in several steps can count more than once.
 If a request reads more than 16 ranges, they can share one record.
