@@ -42,6 +42,8 @@ _QUOTED = {
 }
 _BLANKS = " \t\r\n\f\v"
 _COMMENT = re.compile(r"[ \t]#")
+_COMMENT_AFTER_ANY_SPACE = re.compile(r"\s#")
+_EXPANDABLE = re.compile(r"[$`\\]")
 _OTHER_KINDS = {
     suffix: f"{name} file, which is read as NAME=value lines"
     for suffix, name in {".toml": "TOML", ".ini": "INI"}.items()
@@ -121,7 +123,7 @@ def _value(
     is_empty_with_comment = bool(comment) and comment[0][0] in _BLANKS
     if (stripped[0] == "#" and not is_empty_with_comment) or (comment and not has_comments):
         raise ValueError(f"# may start a comment or belong to the value; quote it, or {_KEEP_TEXT}")
-    if re.search(r"\s#", value):
+    if _COMMENT_AFTER_ANY_SPACE.search(value):
         raise ValueError("the space before # is not a plain space; replace it, or quote the value")
     if "'" in value or '"' in value:
         raise ValueError(
@@ -150,7 +152,7 @@ def _quoted_value(quote: str, text: str, lines: Iterator[tuple[int, bytes]]) -> 
 def _unexpanded(quote: str, text: str, *, is_literal: bool) -> str:
     if quote == "'":
         return text
-    match = re.search(r"[$`\\]", re.sub(r'\\["\\]', "", text) if quote else text)
+    match = _EXPANDABLE.search(re.sub(r'\\["\\]', "", text) if quote else text)
     if match and not is_literal:
         raise ValueError(
             f"some programs expand {match[0]} and others do not; pass --format env-expand to "

@@ -8,6 +8,7 @@ import re
 from base64 import b64encode
 from dataclasses import dataclass, field
 from itertools import chain
+from json.encoder import encode_basestring
 from typing import TYPE_CHECKING
 
 from anchor.conventions.files import is_wide
@@ -82,8 +83,12 @@ def decode_line(line: bytes, number: int) -> str:
 
 
 def json_line(fields: Mapping[str, str]) -> bytes:
-    """Encode one line of an import."""
-    return json.dumps(fields, ensure_ascii=False).encode() + b"\n"
+    """Encode one line of an import, whose field names need no escapes.
+
+    ``json.dumps`` would build an encoder for each line, which is slower.
+    """
+    members = [f'"{name}": {encode_basestring(text)}' for name, text in fields.items()]
+    return b"{%b}\n" % ", ".join(members).encode()
 
 
 def binary_line(key: bytes, value: bytes) -> bytes:
