@@ -166,6 +166,9 @@ class ResumingWatch:
         self._partial_line, self._incomplete = [], []
         return stream
 
+    def _is_closed(self) -> bool:
+        return self._closed
+
     async def _read(self) -> None:
         """Read the next chunk, or reconnect if there is no connection."""
         if self._stream is None:
@@ -246,7 +249,7 @@ class ResumingWatch:
             parameters["since"] = str(self._received_revision)
         request = Request("GET", f"/watch?{urlencode(parameters)}", is_streaming=True)
         budget = TimeBudget.start(*self._timeouts)
-        response = await self._caller.call(request, budget, avoided, lambda: self._closed)
+        response = await self._caller.call(request, budget, avoided, self._is_closed)
         if response.stream is None:
             raise not_anchor(response)
         if not response.headers.get("X-Revision", "").isdecimal():
@@ -279,7 +282,7 @@ class ResumingWatch:
             try:
                 self._response = await self._open(self._used_endpoints)
             except ClientError as error:
-                if self._closed:
+                if self._is_closed():
                     return
                 if self._revocation and isinstance(error, Refused) and error.status == 401:
                     revoked = Refused(error.code, self._revocation, error.status)
