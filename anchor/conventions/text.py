@@ -74,11 +74,11 @@ def first_word(value: bytes) -> bytes:
     Raises ValueError if the text goes on, because a program must not get only the password of
     ``WORD@db/shop``.
     """
-    start, padding, rest = value.partition(b"=")
-    if re.match(rb"[^\s\\]*[A-Za-z0-9]", rest):
+    padded = re.match(rb"[^=]*=(?:[\s\\=]*=)?", value)  # The padding may be wrapped or escaped.
+    word = padded[0] if padded else value
+    if re.match(rb"[^\s\\]*[A-Za-z0-9]", value[len(word) :]):
         raise ValueError(_NOT_ONE_WORD)
-    more_padding = re.match(rb"[\s\\=]*=", rest)  # It may be wrapped or escaped.
-    return start + padding + (more_padding[0] if more_padding else b"")
+    return word
 
 
 def check_whole_word(value: bytes) -> None:

@@ -23,8 +23,9 @@ def word(request):
 
 
 @pytest.mark.parametrize("rest", ["@db/shop", "/shop", ":5432", ":{}"])
-def test_text_that_continues_the_word_is_an_error(word, identity, rest):
-    value = (word + rest.format(word)).encode()
+@pytest.mark.parametrize("padding", ["=", r"\=", "\n="])
+def test_text_that_continues_the_word_is_an_error(word, identity, rest, padding):
+    value = (word.replace("=", padding) + rest.format(word)).encode()
     assert "other text follows" in describe_unusable_secret(value)
     with pytest.raises(DecryptionError, match="other text follows"):
         decrypt("k", value, identity)
