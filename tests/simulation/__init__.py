@@ -15,8 +15,8 @@ process, and on any Python that ``python3.x -m tests --environment`` supports.
 
 The simulation runs the real Raft core (``anchor.raft``), the real state machine (``anchor.fsm``),
 and the real code between core, log, network and clients: the replica, the write and read queues,
-the leader's clock, forwarding, promotion and the snapshot policy. It simulates whatever blocks or
-takes time: fsync, the network, snapshot transfers, and the greenlets that drive the node.
+the leader's clock, forwarding, renewals, promotion and the snapshot policy. It simulates whatever
+blocks or takes time: fsync, the network, snapshot transfers, and the greenlets that drive the node.
 
 A run starts with a fault phase, in which the faults of its ``Plan`` are injected while clients read
 and write. Then all faults are healed. Within bounded time the cluster must have one leader, the
@@ -32,6 +32,7 @@ These properties are checked:
   ranges returned to etcd clients must match the model.
 - From protocol 7 on, disks store all but the shortest values apart from their keys. A disk has
   exactly those that a key or the history refers to.
+- A renewal is acknowledged only if it was committed, and reports no live session as expired.
 - Locks are acquired with the real client code. They are mutually exclusive and fair, and every
   waiter eventually acquires the lock. A semaphore never has more holders than any holder's limit.
 - Ticks are claimed with the real client code, under wrong clocks. No time goes to two processes.

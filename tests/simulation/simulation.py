@@ -266,7 +266,9 @@ class Simulation:
         self.counts["ms to converge"] += int(agenda.now_ms - healed_ms)
 
     def _unfinished_processes(self) -> list[str]:
-        return [each.id for each in (*self.lock_clients, *self.tick_clients) if not each.is_done]
+        clients = [each.id for each in (*self.lock_clients, *self.tick_clients) if not each.is_done]
+        nodes = [node for node in self.cluster.nodes.values() if node.up and node.open_renewals]
+        return clients + [f"a renewal on {node.id}" for node in nodes]
 
     def _has_converged(self) -> bool:
         leader = self.cluster.leader()

@@ -45,6 +45,8 @@ EXPECTED_EVENTS = [
     "put done",
     "put unknown",
     "read served locally",
+    "renewal done",
+    "renewal fell back",
     "replayed",
     "rounds overlap",
     "semaphore: shared",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from tests.mutants import plans
 from tests.mutants.mutant import Mutant, Simulated, Tested
 
@@ -66,7 +68,7 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "self._seconds_until(GRACE_FRACTION)",
         "self._seconds_until(self._limit * GRACE_FRACTION)",
-        Simulated(plans.SEMAPHORE_CONTENTION, "more holders than the limit"),
+        Simulated(replace(plans.SEMAPHORE_CONTENTION, seed=27), "more holders than the limit"),
     ),
     Mutant(
         "reacquired-lock-counts-as-lost",

@@ -83,6 +83,18 @@ READS = (
         Simulated(plans.PAUSED_LEADERS, "a stale read"),
     ),
     Mutant(
+        "forwarded-lease-outlives-pause",
+        "a paused leader checks its lease for a follower by the clock from before the pause",
+        "node/peer_handler.py",
+        "        if request.lease:\n            node.loop.advance_clock()\n",
+        "",
+        Tested(
+            "tests/simulation/scenarios/test_reads.py"
+            "::test_paused_leader_uses_no_expired_lease_for_a_forwarded_read",
+            "a stale read",
+        ),
+    ),
+    Mutant(
         "lease-outlives-transfer",
         "a leader serves lease reads during a leadership transfer (pitfall 12)",
         "raft/leader.py",

@@ -104,4 +104,27 @@ WRITES = (
             "tests/simulation/scenarios/test_exactly_once.py::test_write_in_an_expired_session_is_rejected"
         ),
     ),
+    Mutant(
+        "overwritten-renewal-acknowledged",
+        "a deposed leader acknowledges a renewal when it applies another entry at that index",
+        "node/requests/renewals.py",
+        " or raft.role is not Role.LEADER or raft.term != self._term:",
+        ":",
+        Tested(
+            "tests/simulation/scenarios/test_renewals.py"
+            "::test_renewal_that_a_new_leader_overwrites_is_sent_again",
+            "uncommitted renewal acknowledged",
+        ),
+    ),
+    Mutant(
+        "gathered-renewals-dropped",
+        "a leader drops the followers' renewals that have waited for its own",
+        "node/requests/renewals.py",
+        "        for propose in forwarded:\n            propose()\n",
+        "",
+        Tested(
+            "tests/simulation/scenarios/test_renewals.py"
+            "::test_periodic_renewals_of_all_members_share_a_round"
+        ),
+    ),
 )

@@ -82,6 +82,29 @@ def test_lease_expires_while_the_leader_is_paused(seed: int) -> None:
 
 
 @SEEDS
+def test_paused_leader_uses_no_expired_lease_for_a_forwarded_read(seed: int) -> None:
+    """With five voters, the follower that asks and the old leader are no quorum."""
+    with scripted(seed, voters=5) as scenario:
+        old, reader = scenario.establish_leader("n1"), scenario.add_client()
+        follower = scenario.node("n2")
+        scenario.add_client().put_all(scenario, "n1", "old")
+        scenario.take_lease(old)
+        old.pause()
+        follower.rate.override(0.01)  # it is slow to give up on its leader
+        scenario.connect("n3 n4 n5")
+        scenario.until(lambda: any(scenario.node(i).is_leader for i in ("n3", "n4", "n5")))
+        scenario.add_client().put_all(scenario, "n3", "new")
+        scenario.connect("n1 n2", "n3 n4 n5")
+        reader.get("n2", lease=True)
+        scenario.run_for(10.0)
+        assert follower.raft.leader_id == "n1"
+        assert old.raft.lease_valid()  # by the clock from before the pause
+        old.resume()  # the request is the first event that it handles
+        scenario.run_for(100.0)
+        assert reader.response() is None
+
+
+@SEEDS
 def test_attempted_transfer_invalidates_the_lease(seed: int) -> None:
     """Followers vote for the target immediately, however late it campaigns (tikv/raft-rs #234)."""
     with scripted(seed) as scenario:

@@ -5,6 +5,7 @@ A key must never expire before its TTL, and must expire eventually once it is no
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from anchor.fsm import (
@@ -57,6 +58,7 @@ class ExpiryModel:
 
     def __init__(self, model: Model) -> None:
         self.holders: dict[bytes, TtlHolder] = {}
+        self.renewals: dict[int, list[Result | SessionResult]] = defaultdict(list)  # by session
         self._model = model
         self._sessions: dict[bytes, tuple[int, int]] = {}  # (TTL, time of last use) by session
         self._term = self._restarted_ms = self._elected_ms = 0
@@ -139,6 +141,8 @@ class ExpiryModel:
     def observe(self, command: Command, result: Result | SessionResult) -> None:
         """Track which sessions exist and when they were last used."""
         now_ms = self._model.clock_ms
+        if isinstance(command, KeepAlive):
+            self.renewals[command.session].append(result)
         if isinstance(result, SessionResult):
             if result.status is not Status.DONE:
                 return

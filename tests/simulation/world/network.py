@@ -188,6 +188,12 @@ class Stream:
         """Forward batches for the leader to propose."""
         self._send_request(ForwardRequest(self.follower.id, number, tuple(batches), auth_version))
 
+    def renew(self, number: int, batch: bytes, auth_version: int) -> None:
+        """Forward a batch of renewals, to which the leader responds with their TTLs."""
+        self._send_request(
+            ForwardRequest(self.follower.id, number, (batch,), auth_version, renewals=True)
+        )
+
     def read_index(self, number: int, *, lease: bool = False, term: int = 0) -> None:
         """Request a read index."""
         self._send_request(
@@ -219,7 +225,7 @@ class Stream:
         if not leader.up or leader.start_count != self._leader_start_count:
             self.stall(RESET_MS)
             return
-        leader.do(lambda: leader.asked(request, self._send_response))
+        leader.do(lambda: leader.peer_handler.on_forward(request, self._send_response))
 
     def _send_response(self, response: ForwardResponse) -> None:
         if not self.closed:
@@ -229,9 +235,10 @@ class Stream:
 
     def _arrive_at_follower(self, response: ForwardResponse) -> None:
         if not self.closed and not self.is_stalled:
-            self.follower.do(lambda: self.follower.forwarding.on_response(self.leader_id, response))
+            follower = self.follower
+            follower.do(lambda: follower.peer_handler.on_forward_response(self.leader_id, response))
 
     def _break(self) -> None:
         if not self.closed:
             self.close()
-            self.follower.do(lambda: self.follower.forwarding.on_stream_broken(self.leader_id))
+            self.follower.do(lambda: self.follower.peer_handler.on_forward_broken(self.leader_id))
