@@ -13,7 +13,7 @@ import pytest
 from tests.agent.delivery.fleets import SERVER, Fleet
 from tests.agent.discovery.programs import running
 from tests.cluster.processes import command, running_cluster
-from tests.released.running import only_last, restart
+from tests.released.running import only_last, restart, run_subcommand
 from tests.released.versions import ROOT
 from tests.support.waiting import eventually
 
@@ -74,6 +74,8 @@ def test_a_schedule_that_both_versions_share_runs_no_time_twice(tmp_path, source
                     await_runs(1, other)
                     paused.send_signal(signal.SIGCONT)  # It wakes up with a time that is taken.
                     await_runs(2, "old", "new")
+                listing = run_subcommand(None, "jobs", f"--endpoints={node.url}")
+                assert b"use an upgraded node" in listing.stderr
                 restart(node, None)
                 await_runs(4, "old", "new")
     times, previous = [run[1] for run in runs()], [run[2] for run in runs()[1:]]
