@@ -77,7 +77,7 @@ def test_start(page, shell, past, admin):
 
 
 def test_keys(page, shell, admin):
-    shell.log_in_with("app", "maintenance", "jobs/")
+    shell.log_in_with("app", "maintenance", "queue/")
     shell.write("logo.png", "\x00PNG\n")
     shell.variables["EDITOR"] = "sed -i s/db1/db2/"
     page.run("put app/db/host")
@@ -104,11 +104,11 @@ def test_keys(page, shell, admin):
     assert "ends" in json.loads(shell.run("./anchor.pyz get maintenance --json"))
     with page.running("watch app/") as output:
         eventually("it replays the changes", lambda: "bob" in output())
-    shell.script("process-jobs.sh", "echo ran; ./anchor.pyz ls jobs/")
-    with page.running("watch jobs/") as output:
+    shell.script("process-queue.sh", "echo ran; ./anchor.pyz ls queue/")
+    with page.running("watch queue/") as output:
         eventually("the first run", lambda: "ran" in output())
-        admin.put("jobs/1", "")
-        eventually("the second run", lambda: "jobs/1" in output())
+        admin.put("queue/1", "")
+        eventually("the second run", lambda: "queue/1" in output())
     check_imports(page, shell, admin)
 
 
