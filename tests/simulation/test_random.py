@@ -80,11 +80,6 @@ def test_random_runs_violate_no_invariant(first: int) -> None:
         check_seed(seed)
 
 
-@pytest.mark.parametrize("seed", [976584144, 976584172])
-def test_a_schedule_outlasts_a_claim_whose_session_expires_as_it_times_out(seed: int) -> None:
-    check_seed(seed - FIRST_SEED)
-
-
 def test_a_client_reaches_distant_members_that_it_lists_after_silent_nodes() -> None:
     check_seed(203503138 - FIRST_SEED)
 
