@@ -12,7 +12,7 @@
 ``python3 -m tests --environment``  only creates the environment and prints its interpreter's path
 
 Arguments after one of these options go to pytest. After ``--all`` they must not select tests.
-``tests/support/plugins/tiers.py`` defines the tiers.
+``tests/README.md`` describes the tiers.
 
 The first run creates a virtual environment below ``.cache/`` from the lock files in ``.build/``: a
 small one for the default tier, and one with all development tools for the other commands. An

@@ -32,7 +32,7 @@ pytest_plugins = [
     "tests.support.plugins.cpu_times",
     "tests.support.plugins.early_failures",
     "tests.support.plugins.memory_files",
-    "tests.cluster.forking",
+    "tests.support.cluster.forking",
     "tests.support.programs.seaweedfs",
     "tests.support.programs.mock_s3",
 ]

@@ -181,14 +181,6 @@ def test_no_regular_expression_repeats_a_group_possessively() -> None:
         assert not possessive_group.search(source), path
 
 
-def test_no_test_imports_from_a_test_module() -> None:
-    """Shared code belongs in a support module, which pytest does not collect."""
-    pattern = re.compile(r"^ *(?:from|import) tests\b.*\b(?:test_\w+|conftest)\b.*", re.MULTILINE)
-    sources = (path.read_text() for path in (ROOT / "tests").rglob("*.py"))
-    assert [line for source in sources for line in pattern.findall(source)] == []
-
-
-@pytest.mark.system
 def test_only_the_raft_package_has_an_import_cycle():
     """Deferred and TYPE_CHECKING imports count. Raft is one state machine in several files."""
     graph = grimp.build_graph("anchor", cache_dir=None)

@@ -9,10 +9,10 @@ import random
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cli.processes import run
 from tests.cluster.kill import check_no_loss, kill_leader_once
-from tests.cluster.processes import running_cluster
-from tests.etcd.servers import Stubs
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import running_cluster
+from tests.support.etcd.servers import Stubs
 
 pytestmark = pytest.mark.long  # they share a worker, and so the cluster
 

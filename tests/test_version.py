@@ -6,7 +6,7 @@ import yaml
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.settings import VERSION
-from tests.docs.pages import ROOT
+from tests.support.docs.pages import ROOT
 
 
 def test_the_chart_has_the_version() -> None:

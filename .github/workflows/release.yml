@@ -32,7 +32,7 @@ jobs:
           done
       - name: Test the files that run on x86-64
         run: |
-          python3 -m tests.packaging.smoke dist/anchor.pyz
+          python3 -m tests.support.packaging.smoke dist/anchor.pyz
           dist/anchor-standalone-x86_64.pyz --version
       - name: Write the checksums
         working-directory: dist

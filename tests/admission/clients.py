@@ -7,7 +7,7 @@ from collections import Counter
 from hpack import Encoder
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.etcd.grpc.raw_client import (
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,

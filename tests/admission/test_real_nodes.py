@@ -6,8 +6,8 @@ import resource
 import pytest
 
 from tests.admission.clients import GrpcWriter, HttpWriter
-from tests.cluster.processes import Cluster
-from tests.cluster.shims import compile_shim
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.shims import compile_shim
 
 pytestmark = [pytest.mark.extended, pytest.mark.parametrize("writer", [GrpcWriter, HttpWriter])]
 

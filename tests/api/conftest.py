@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from anchor.node.node import Node
-from tests.api.serving import Client, Server, serving
-from tests.api.stores import NodeStore, running_leader, running_store
+from tests.support.api.serving import Client, Server, serving
+from tests.support.api.stores import NodeStore, running_leader, running_store
 
 
 @pytest.fixture(scope="module")

@@ -15,8 +15,8 @@ from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.transport import TargetMember
 from tests.api.problems import problem
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ from falcon.testing import TestClient
 from anchor import console
 from anchor.api.app import create_app
 from anchor.security.access_policy import NO_CALLER, current_caller
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.http.samples import LOCAL, PLAIN_HTTP, TYPED
-from tests.api.users import as_plain_node
+from tests.support.api.http_samples import LOCAL, PLAIN_HTTP, TYPED
+from tests.support.api.secured_app import SecuredApp
+from tests.support.api.users import as_plain_node
 
 STATIC = Path(console.__file__).parent / "static"
 FILES = sorted(STATIC.glob("**/*.*"))

@@ -20,9 +20,9 @@ from anchor.fsm import MAX_SCANNED_KEYS, encode_put
 from anchor.node.requests.request import Txn, WriteAll
 from anchor.replica import errors
 from anchor.security.permissions import NO_PERMISSIONS
-from tests.api.auth.secured_app import IN_BOTH_MODES, SecuredApp
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.secured_app import IN_BOTH_MODES, SecuredApp
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 
 def encoded(text: str) -> str:

@@ -30,7 +30,7 @@ from anchor.etcd import lock_pb2
 from anchor.node.consistency import Consistency
 from anchor.security.access_policy import Policy
 from anchor.security.permissions import ALL_KEYS, Permissions
-from tests.api.users import add_user
+from tests.support.api.users import add_user
 
 ENDPOINT = "127.0.0.1:8001"  # never contacted
 LONG = 600.0

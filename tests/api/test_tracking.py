@@ -10,7 +10,7 @@ from anchor.api.limits import Limits
 from anchor.api.routes import create_routes
 from anchor.event_loop.request_trace import Trace
 from anchor.security.access_policy import Requirement
-from tests.api.users import as_plain_node
+from tests.support.api.users import as_plain_node
 
 LIMITS = Limits()
 

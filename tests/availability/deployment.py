@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 from tests.availability.cases import Case
 from tests.benchmarks.comparison.results import ETCD
-from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import ROOT, Cluster, ServerProcess, command
-from tests.etcd.servers import EtcdCluster
-from tests.kubernetes.network import BRIDGE, NAMESPACES, NODE_ADDRESS, Network
+from tests.support.cluster.processes import ROOT, Cluster, ServerProcess, command
+from tests.support.cluster.secure import make_secure
+from tests.support.etcd.servers import EtcdCluster
+from tests.support.kubernetes.network import BRIDGE, NAMESPACES, NODE_ADDRESS, Network
 from tests.support.programs.proxies import haproxy_program
 
 PEER_PORT, PORT_BEHIND_PROXY, CLIENT_PORT = 7001, 7002, 8001

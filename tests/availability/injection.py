@@ -13,7 +13,7 @@ from itertools import chain
 
 from tests.availability.cases import Fault
 from tests.availability.deployment import CLIENT_PORT, PEER_PORT, Deployment
-from tests.cluster.processes import ServerProcess, children_of
+from tests.support.cluster.processes import ServerProcess, children_of
 from tests.support.programs.nftables import nft
 
 OUTAGE_MS, OUTAGE_PERIOD_SECONDS, OUTAGES = 450, 1.5, 3

@@ -28,7 +28,7 @@ from tests.availability.outcomes import (
     longest_run,
     names_a_path,
 )
-from tests.cluster.processes import ServerProcess
+from tests.support.cluster.processes import ServerProcess
 from tests.support.programs.golang import build_program
 from tests.support.waiting import eventually
 

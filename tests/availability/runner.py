@@ -16,10 +16,10 @@ from tests.availability.measuring import ETCD_APPLICATION, Observer
 from tests.availability.outcomes import Outcome
 from tests.benchmarks.comparison.clusters import Etcd
 from tests.benchmarks.comparison.results import ETCD, OURS
-from tests.released.versions import ROOT, VERSION_0_8, sources_of
 from tests.support.programs.golang import build_program
 from tests.support.programs.nftables import find_nft
 from tests.support.programs.proxies import haproxy_program
+from tests.support.released.versions import ROOT, VERSION_0_8, sources_of
 
 RELEASE = "0.8.0"
 BATCH_CASES = 5
@@ -80,7 +80,7 @@ def run(store: Store, batch: Sequence[Case], seconds: float, logs: Path) -> Iter
 
 def _main(name: str, path: str, directory: str, seconds: str, *cases: str) -> None:
     if os.getpid() != 1:
-        sys.exit("this needs new namespaces; run python -m tests.benchmarks.availability")
+        sys.exit("this needs new namespaces; run python -m tests.availability")
     observer = Observer(Deployment(Store(name, Path(path)), CASES[cases[0]], Path(directory)))
     for case in cases:
         print(json.dumps(observer.measure(CASES[case].fault, float(seconds))), flush=True)

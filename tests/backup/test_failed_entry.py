@@ -16,9 +16,9 @@ from anchor.raft import Configuration, Entry, EntryKind, Member
 from anchor.security.witness_location import WitnessCredentials
 from anchor.storage import StorageError
 from anchor.storage.log_replay import FailedEntry, replay_log
-from tests.backup.samples import ADDRESSES, follower
-from tests.fsm.entries import entry_of
-from tests.storage.builders import opened
+from tests.support.backup.samples import ADDRESSES, follower
+from tests.support.fsm.entries import entry_of
+from tests.support.storage.builders import opened
 from tests.support.syncs import SyncRecorder
 
 ALONE = {"node1": ADDRESSES["node1"]}

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from anchor.backup import file_format
 from anchor.backup.file_format import BackupError, BackupHeader, BackupReader
-from tests.backup.samples import HEADER, RECORDS, written
+from tests.support.backup.samples import HEADER, RECORDS, written
 
 
 def read(content: bytes) -> tuple[BackupHeader, list[tuple[bytes, bytes]]]:

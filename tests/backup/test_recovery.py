@@ -17,9 +17,9 @@ from anchor.fsm import SetAccess, StateMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.storage import CorruptionError, DataDirectory, RocksLog, StorageError
 from anchor.storage.errors import ForeignDirectoryError, LockedError
-from tests.backup.samples import ADDRESSES, follower, three_members
-from tests.fsm.entries import command, entry_of, put
-from tests.storage.builders import copy_at_rest, opened
+from tests.support.backup.samples import ADDRESSES, follower, three_members
+from tests.support.fsm.entries import command, entry_of, put
+from tests.support.storage.builders import copy_at_rest, opened
 
 ALONE = {"node1": "127.0.0.1:7001"}
 

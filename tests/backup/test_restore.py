@@ -19,10 +19,10 @@ from anchor.storage import DataDirectory, StorageError
 from anchor.storage.directory import generation_path
 from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.hard_links import TableLinker
-from tests.backup.samples import INITIAL, backup_of, drained, reader
-from tests.fsm.entries import entry_of
-from tests.storage.builders import copy_at_rest, opened
-from tests.storage.snapshots.support import grow
+from tests.support.backup.samples import INITIAL, backup_of, drained, reader
+from tests.support.fsm.entries import entry_of
+from tests.support.storage.builders import copy_at_rest, opened
+from tests.support.storage.snapshots import grow
 from tests.support.syncs import SyncRecorder
 
 

@@ -44,8 +44,8 @@ from tests.benchmarks.comparison.runs import Plan, compare
 from tests.benchmarks.comparison.scale import footprint, growth
 from tests.benchmarks.comparison.workloads import ROWS, draw
 from tests.benchmarks.publishing import saved, tables
-from tests.released.versions import NoHistoryError, sources_of
 from tests.support.programs.debian import NotFoundError
+from tests.support.released.versions import NoHistoryError, sources_of
 
 SECTIONS = {
     each.__name__: each

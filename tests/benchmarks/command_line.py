@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 from statistics import median
 
-from tests.cluster.processes import Cluster, command, running_cluster
+from tests.support.cluster.processes import Cluster, command, running_cluster
 
 BASELINE = ("python3", "-c", "import ssl, json, argparse")
 TLS_LINES = ("put app/k v --message why", "get app/k", "log app/", "exec app/ -- true")

@@ -16,7 +16,7 @@ from pathlib import Path
 from statistics import median
 
 from anchor.client import Client
-from tests.cluster.processes import command, running_cluster
+from tests.support.cluster.processes import command, running_cluster
 from tests.support.waiting import eventually
 
 KEYS = 100

@@ -25,8 +25,8 @@ from statistics import median
 
 from anchor.client import Client
 from anchor.conventions.instances import PREFIX
-from tests.cluster.processes import RESPONSE_SECONDS, children_of, command, running_cluster
 from tests.soak.heavy.monitor import cpu_seconds_of
+from tests.support.cluster.processes import RESPONSE_SECONDS, children_of, command, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
 
 ROWS = {"shared": 2000, "separate": 1000}  # the instances; 2,000 sessions saturate two cores

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from anchor.node.monitoring.stalls import WINDOW_SECONDS
 from tests.benchmarks.history import VALUE, call, load
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.processes import running_cluster
 
 QUERIES = {
     "100 sub-prefixes": "prefix=/registry/",

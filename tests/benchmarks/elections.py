@@ -25,11 +25,11 @@ from pathlib import Path
 
 from tests.benchmarks.comparison.delay import Delay
 from tests.benchmarks.harness.wrk import run_wrk, wrk_command
-from tests.cluster.processes import Cluster
-from tests.kubernetes.dns import DnsServer
-from tests.kubernetes.network import NODE_ADDRESS, Network
-from tests.released.versions import ROOT, VERSION_0_7, sources_of
+from tests.support.cluster.processes import Cluster
+from tests.support.kubernetes.dns import DnsServer
+from tests.support.kubernetes.network import NODE_ADDRESS, Network
 from tests.support.programs.nftables import find_nft, nft
+from tests.support.released.versions import ROOT, VERSION_0_7, sources_of
 
 PARALLEL_SCENARIOS = 2
 OVERLOAD_SECONDS = 15

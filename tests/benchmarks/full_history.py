@@ -22,7 +22,7 @@ from anchor import fsm
 from anchor.storage import DataDirectory
 from tests.benchmarks.history import apply_offline, call
 from tests.benchmarks.load_meter import cpu_nanoseconds
-from tests.cluster.processes import Cluster, NodeProcess, command, placements
+from tests.support.cluster.processes import Cluster, NodeProcess, command, placements
 
 ROUND_CHANGES = 4
 TIMEOUT_SECONDS = 900

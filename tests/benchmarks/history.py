@@ -26,7 +26,7 @@ from anchor.fsm.attribution import encode_author
 from anchor.raft.entry import Entry, EntryKind
 from anchor.storage import DataDirectory
 from tests.benchmarks.load_meter import cpu_nanoseconds
-from tests.cluster.processes import Cluster, command, running_cluster
+from tests.support.cluster.processes import Cluster, command, running_cluster
 
 VALUE = "v" * 100
 NDJSON = {"Content-Type": "application/x-ndjson"}

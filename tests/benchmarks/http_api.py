@@ -26,7 +26,7 @@ from tests.benchmarks.harness.cases import Case, cases_of
 from tests.benchmarks.harness.measuring import Measurement, measure, measure_established
 from tests.benchmarks.harness.report import ETCD, PLAIN, Report
 from tests.benchmarks.harness.stores import Anchor, Etcd, Store
-from tests.released.versions import NoHistoryError, sources_of
+from tests.support.released.versions import NoHistoryError, sources_of
 
 MAX_RUNS_FACTOR = 4  # multiplies the run count while the comparison with a limit is inconclusive
 # With --against, restart the clusters regularly: two clusters of the same code differ by several

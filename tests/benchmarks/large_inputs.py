@@ -22,7 +22,7 @@ from anchor.client.encryption import encrypt
 from anchor.conventions.jobs import Record
 from tests.benchmarks.history import call, load
 from tests.benchmarks.load_meter import cpu_nanoseconds
-from tests.cluster.processes import NodeProcess, command, running_cluster
+from tests.support.cluster.processes import NodeProcess, command, running_cluster
 
 MAX_RATIO = 15
 MAX_RUNS = 3  # of a row that exceeds the ratio; the cheapest run of each size counts

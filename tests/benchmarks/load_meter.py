@@ -133,7 +133,7 @@ def measure(node, path: str, seconds: float) -> dict[int, float]:
 
 
 def main() -> None:
-    from tests.cluster import processes  # noqa: PLC0415 - not in the node
+    from tests.support.cluster import processes  # noqa: PLC0415 - not in the node
 
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--paths", nargs="+", choices=PATHS, default=list(PATHS))

@@ -20,9 +20,9 @@ import grpc
 from anchor.client import aio
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd import lock_pb2
-from tests.cluster.processes import Cluster, children_of
-from tests.etcd.servers import EtcdCluster
 from tests.soak.heavy.monitor import cpu_seconds_of
+from tests.support.cluster.processes import Cluster, children_of
+from tests.support.etcd.servers import EtcdCluster
 
 TTL_SECONDS = 15
 JOINING_AT_ONCE, JOIN_SECONDS = 10, 0.1  # for the Lock service, while the queue fills

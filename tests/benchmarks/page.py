@@ -11,7 +11,7 @@ import re
 from pathlib import Path
 
 from tests.benchmarks.publishing import chart, deployments, overload, saved, summary, tables
-from tests.cluster.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 PAGES = [
     ROOT / f"{each}.md"

@@ -18,7 +18,7 @@ from pathlib import Path
 from anchor.backup.segments import SEGMENT_BYTES
 from anchor.fsm import Write
 from anchor.fsm.replay import ReplayMachine
-from tests.backup.replay.archives import Archived
+from tests.support.backup.replay_archives import Archived
 
 VALUE_BYTES = 100
 CHANGES_PER_ENTRY = 1, 100

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.cluster.processes import ROOT
+from tests.support.cluster.processes import ROOT
 
 pytestmark = [pytest.mark.extended, pytest.mark.exclusive]  # other tests would slow every turn
 

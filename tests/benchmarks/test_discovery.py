@@ -4,8 +4,10 @@ import pytest
 
 from anchor.client import Client
 from tests.benchmarks.discovery import ROWS, RegistrationLostError, holding, main
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.mark.long

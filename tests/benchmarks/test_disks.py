@@ -14,9 +14,11 @@ import pytest
 from tests.benchmarks.comparison import disk_server
 from tests.benchmarks.comparison.disk_server import REQUEST, RESPONSE, TRANSFER, Image
 from tests.benchmarks.comparison.disks import FILE_SYSTEMS, WRITE_SECONDS, fetch_mkfs
-from tests.cluster.harness.loop_disk import unavailable_reason
-from tests.cluster.processes import ROOT, children_of, wait_until_gone
+from tests.support.cluster.loop_disk import unavailable_reason
+from tests.support.cluster.processes import ROOT, children_of, wait_until_gone
 from tests.support.programs.debian import NotFoundError
+
+pytestmark = pytest.mark.extended
 
 SYNCS = 50
 # A process of its own, because a disk moves its process to another mount namespace.
@@ -60,7 +62,6 @@ def test_an_unknown_request_is_rejected():
     assert response == RESPONSE.pack(RESPONSE.size, -errno.ENOSYS, 7)
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("file_system", FILE_SYSTEMS)
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL], ids=["error", "kill"])
 def test_an_append_costs_two_flushes_and_nothing_outlives_the_run(tmp_path, file_system, ending):

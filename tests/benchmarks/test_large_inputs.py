@@ -8,6 +8,8 @@ from anchor.cli.options.options import CONFIG_OPTION, SUBCOMMAND_OPTIONS
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS, syntax_of
 from tests.benchmarks.large_inputs import MAX_RATIO, ROWS, WITHOUT_ROW, Cost, ratios
 
+pytestmark = pytest.mark.system
+
 
 def takes_file_or_prefix(name: str) -> bool:
     own = (

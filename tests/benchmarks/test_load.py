@@ -7,7 +7,9 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from tests.benchmarks.comparison.client import LoadError, load_keys, prepared
 from tests.benchmarks.comparison.workloads import ROWS
-from tests.etcd.servers import running_anchor
+from tests.support.etcd.servers import running_anchor
+
+pytestmark = pytest.mark.extended
 
 SIZES = {"keys": 20, "clients": 2, "page_keys": 5, "watchers": 3, "connections": 2}
 KEY = b"/registry/objects/00000007"

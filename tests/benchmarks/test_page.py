@@ -12,6 +12,8 @@ from tests.benchmarks.comparison.workloads import draw as draw_workloads
 from tests.benchmarks.publishing import deployments, saved, summary, tables
 from tests.benchmarks.publishing.chart import draw
 
+pytestmark = pytest.mark.extended
+
 SETUP = saved.Setup("1.2.3", "abc1234", "3.5.0", "2 cores of Abacus", 3, 2)
 
 

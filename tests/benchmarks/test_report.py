@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.benchmarks.comparison.results import OURS
 from tests.benchmarks.harness.cases import Case
 from tests.benchmarks.harness.measuring import Measurement
 from tests.benchmarks.harness.report import Report, median_interval
+
+pytestmark = pytest.mark.extended
 
 WRITES, READS = Case("write", 64), Case("read", 64)
 

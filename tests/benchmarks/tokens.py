@@ -27,10 +27,10 @@ from statistics import median, quantiles
 from hpack import Encoder
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
-from tests.cluster.processes import Cluster, NodeProcess, children_of
-from tests.etcd.grpc import raw_client as h2
-from tests.security.issuers import FakeIssuer
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import Cluster, NodeProcess, children_of
+from tests.support.etcd.grpc import raw_client as h2
+from tests.support.security.issuers import FakeIssuer
+from tests.support.security.pki import create_pki
 
 CLIENTS = 16  # each has one request in a wave
 KEY, VALUE = "shop/pool", "v" * 256

@@ -13,10 +13,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
 
-from tests.cluster.harness.network import unavailable_reason
-from tests.cluster.harness.writers import Writers
+from tests.support.cluster.network import unavailable_reason
+from tests.support.cluster.writers import Writers
+from tests.support.node.witness_pair import running_fragile_pair, running_pair
 from tests.support.waiting import eventually
-from tests.witness.pair import running_fragile_pair, running_pair
 
 PAUSE_SECONDS = 0.005  # between a client's writes, and so the resolution
 

@@ -11,9 +11,9 @@ import sys
 import pytest
 
 from anchor.cli.deferred_imports import DEFERRED
-from tests.cli.processes import ROOT, environment
-from tests.cluster.processes import Cluster
-from tests.security.pki import create_pki
+from tests.support.cli.processes import ROOT, environment
+from tests.support.cluster.processes import Cluster
+from tests.support.security.pki import create_pki
 
 SLOW_MODULES = {"decimal", "email", "hashlib", "http", "logging", "subprocess", "tomllib", "uuid"}
 RUN_COMMAND = """

@@ -8,10 +8,10 @@ from anchor.cli.options.options import DASHBOARD_OPTIONS, NODE_OPTIONS
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS, syntax_of
 from anchor.client.encryption import encrypt
 from tests.cli.commands.secrets.secret_keys import ann
-from tests.cli.in_process import client, endpoint
-from tests.cli.processes import COMMAND, environment
-from tests.security.pki import create_pki
+from tests.support.cli.in_process import client, endpoint
+from tests.support.cli.processes import COMMAND, environment
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 
 __all__ = ["ann", "client", "endpoint"]
 

@@ -12,7 +12,7 @@ import pytest
 
 from anchor.cli.usage.help import program_name
 from anchor.settings import VERSION
-from tests.cli.processes import ROOT, environment, run
+from tests.support.cli.processes import ROOT, environment, run
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.system

@@ -11,9 +11,9 @@ import pytest
 
 from anchor.cli import quick
 from anchor.client import Client
-from tests.cli.processes import COMMAND, environment, run
-from tests.client.fakes import FakeNode, Reply
-from tests.cluster.processes import running_cluster
+from tests.support.cli.processes import COMMAND, environment, run
+from tests.support.client.fakes import FakeNode, Reply
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

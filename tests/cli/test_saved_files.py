@@ -32,7 +32,7 @@ from anchor.security.expiry import cas_in
 from anchor.security.s3_config import S3Config
 from anchor.settings import LOCK_FILE, Settings
 from tests.cli.commands.secrets.secret_keys import person
-from tests.security.pki import create_pki, files_in
+from tests.support.security.pki import create_pki, files_in
 
 FORMS = {
     "CRLF": lambda text: text.replace("\n", "\r\n").encode(),

@@ -19,7 +19,7 @@ from anchor.client.core.backoff import BACKOFF_SECONDS, MAX_BACKOFF_SECONDS
 from anchor.client.download import open_download
 from anchor.client.http.connections import Request
 from anchor.settings import split_address
-from tests.client.fakes import (
+from tests.support.client.fakes import (
     Act,
     FakeCluster,
     FakeNode,

@@ -10,8 +10,8 @@ from anchor.api.http.responses import Problem
 from anchor.cli.terminal.output import describe_error
 from anchor.client import Client, ClientError, CommitUnknown, Effect, NoLeader, Refused
 from anchor.replica.errors import NoUsers, Unauthenticated
-from tests.client.fakes import Act, FakeNode, Reply
-from tests.client.replies import json_reply
+from tests.support.client.fakes import Act, FakeNode, Reply
+from tests.support.client.replies import json_reply
 
 LINE = b'{"key":"k","value":""}\n'
 

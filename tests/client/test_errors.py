@@ -8,7 +8,7 @@ import pytest
 
 import anchor.client
 from anchor.client import BadCredentials, Client, ClientError, Refused, Unreachable
-from tests.client.fakes import Act, FakeNode, Reply, problem
+from tests.support.client.fakes import Act, FakeNode, Reply, problem
 
 CALLS = [
     lambda client: client.ping(client.endpoints[0]),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from anchor.client import Client
-from tests.client.fakes import FakeNode, json_reply
+from tests.support.client.fakes import FakeNode, json_reply
 
 
 def test_events_are_requested_from_the_given_node_with_since_and_wait() -> None:

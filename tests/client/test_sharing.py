@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client, CommitUnknown, PreconditionFailed
-from tests.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
+from tests.support.client.fakes import Act, FakeCluster, FakeNode, ReceivedRequest, Reply, problem
 
 pytestmark = pytest.mark.system
 
@@ -108,7 +108,7 @@ def _increment(client: Client, key: str) -> None:
 
 GREENLETS = """
 import gevent, time
-from tests.client.fakes import Act, FakeNode
+from tests.support.client.fakes import Act, FakeNode
 from tests.support.stopwatch import Stopwatch
 with FakeNode() as node, Client(node.endpoint) as client:
     def work(number):

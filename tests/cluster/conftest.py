@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.processes import Cluster, running_cluster
+from tests.support.cluster.processes import Cluster, running_cluster
 
 
 @pytest.fixture(scope="module")

@@ -21,9 +21,9 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.cluster.harness.counter_client import ClientStats, CounterClient, ServerError
-from tests.cluster.harness.leader_faults import LeaderFaults
-from tests.cluster.processes import Cluster, running_cluster
+from tests.support.cluster.counter_client import ClientStats, CounterClient, ServerError
+from tests.support.cluster.leader_faults import LeaderFaults
+from tests.support.cluster.processes import Cluster, running_cluster
 from tests.support.waiting import eventually
 
 CLIENTS = 16

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from anchor.system.failpoints import POINTS, VARIABLE
-from tests.cluster.harness.writers import PAUSE_SECONDS, Writers, missing_keys
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.writers import PAUSE_SECONDS, Writers, missing_keys
 from tests.support.waiting import READY_SECONDS, eventually
 
 MAX_LEADER_CHANGES = 3  # how often the leader is stopped so that the victim may take over

@@ -17,8 +17,8 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.cluster.harness.writers import COMMIT_UNKNOWN, WriteError, Writers, missing_keys
-from tests.cluster.processes import Cluster, running_cluster
+from tests.support.cluster.processes import Cluster, running_cluster
+from tests.support.cluster.writers import COMMIT_UNKNOWN, WriteError, Writers, missing_keys
 from tests.support.waiting import eventually
 
 MAX_FAILOVER_SECONDS = 3.0

@@ -28,9 +28,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.harness.configuration_monitor import ConfigurationMonitor
-from tests.cluster.harness.writers import Writers, missing_keys
-from tests.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.configuration_monitor import ConfigurationMonitor
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.writers import Writers, missing_keys
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
 

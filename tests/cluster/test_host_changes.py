@@ -18,8 +18,7 @@ from pathlib import Path
 import pytest
 
 from anchor.system.supervisor import IGNORED_SIGNALS, STOP_SIGNALS
-from tests.cluster.harness.small_disk import mounted, status_of
-from tests.cluster.processes import (
+from tests.support.cluster.processes import (
     Cluster,
     NodeProcess,
     children_of,
@@ -28,6 +27,7 @@ from tests.cluster.processes import (
     running_cluster,
     wait_until_gone,
 )
+from tests.support.cluster.small_disk import mounted, status_of
 from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.support.waiting import eventually
 

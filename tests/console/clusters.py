@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import Cluster, command
+from tests.support.cluster.processes import Cluster, command
+from tests.support.cluster.secure import running_secure_cluster
 
 
 @contextmanager

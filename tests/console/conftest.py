@@ -9,10 +9,10 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.processes import running_cluster
-from tests.console.chromium import running_browser, unpack
 from tests.console.clusters import cluster_with_tokens
-from tests.console.tabs import Tabs
+from tests.support.cluster.processes import running_cluster
+from tests.support.console.chromium import running_browser, unpack
+from tests.support.console.tabs import Tabs
 from tests.support.programs.debian import NotFoundError
 
 

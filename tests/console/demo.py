@@ -14,8 +14,8 @@ from urllib.parse import quote
 
 from anchor.client.encryption import encrypt, new_key_pair
 from anchor.conventions import instances
-from tests.api.kv.instance_keys import keys_of
-from tests.cluster.harness.secure import new_token
+from tests.support.api.instance_keys import keys_of
+from tests.support.cluster.secure import new_token
 
 SERVICES = ("checkout", "catalog", "payments", "search", "shipping", "accounts")
 LOCKS = {"locks/nightly-report": 3, "locks/schema-migration": 1, "elections/scheduler": 2}

@@ -15,8 +15,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from tests.cluster.processes import RESPONSE_SECONDS
-from tests.console import chromium
+from tests.support.cluster.processes import RESPONSE_SECONDS
+from tests.support.console import chromium
 from tests.support.programs import debian
 from tests.support.waiting import eventually
 
@@ -71,7 +71,7 @@ def firefox_page(profile: Path) -> Iterator[FirefoxPage]:
     environment = os.environ | {
         "HOME": str(profile),
         "LD_LIBRARY_PATH": ":".join(map(str, root.glob("**/lib/*-linux-gnu"))),
-        "FONTCONFIG_FILE": str(Path(__file__).with_name("fonts.conf")),
+        "FONTCONFIG_FILE": str(Path(chromium.__file__).with_name("fonts.conf")),
         "XDG_DATA_HOME": str(chromium.unpack() / "usr/share"),
     }
     (profile / "user.js").write_text(_PREFERENCES)

@@ -6,10 +6,10 @@ import json
 
 from playwright.sync_api import Page
 
-from tests.cluster.processes import Cluster, NodeProcess
 from tests.console.firefox import FirefoxPage
-from tests.console.keys.store import put_values, send, values_of
-from tests.console.tabs import origin
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.console.key_store import put_values, send, values_of
+from tests.support.console.tabs import origin
 
 
 def save_while_the_leader_changes(page: Page | FirefoxPage, cluster: Cluster, prefix: str) -> None:

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from anchor.client import Client
-from tests.cluster.processes import command
+from tests.support.cluster.processes import command
 from tests.support.waiting import eventually
 
 

@@ -23,10 +23,10 @@ from pathlib import Path
 from playwright.sync_api import expect
 
 from tests.console import demo
-from tests.console.chromium import running_browser
 from tests.console.clusters import cluster_with_tokens
-from tests.console.keys.store import press, put
-from tests.console.tabs import DESKTOP, PHONE, Tabs
+from tests.support.console.chromium import running_browser
+from tests.support.console.key_store import press, put
+from tests.support.console.tabs import DESKTOP, PHONE, Tabs
 
 VIEWS = ("login", "cluster", "keys", "history", "locks", "services", "rollouts", "usage", "access")
 LOOKS = {

@@ -4,12 +4,15 @@ import json
 import re
 from contextlib import closing
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.harness.secure import new_token, request_as
 from tests.console.access import dialog, fill_rule, take_token, user_on
 from tests.console.clusters import cluster_with_tokens
-from tests.console.tabs import MARKUP, assert_fits
+from tests.support.cluster.secure import new_token, request_as
+from tests.support.console.tabs import MARKUP, assert_fits
+
+pytestmark = pytest.mark.extended
 
 
 def change(node, name, **fields):

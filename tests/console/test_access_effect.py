@@ -3,6 +3,8 @@
 import random
 from itertools import product
 
+import pytest
+
 from anchor.api.auth.permissions_json import (
     describe_permissions,
     parse_grants,
@@ -15,6 +17,8 @@ from anchor.security.permissions import (
     prefix_range,
     single_key_range,
 )
+
+pytestmark = pytest.mark.system
 
 NAMES = [bytes(each) for length in range(3) for each in product(b"a/\xff", repeat=length)]
 KEYS = [name + rest for name in NAMES for rest in (b"", b"\0", b"z") if name + rest]

@@ -9,11 +9,13 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.harness.secure import new_token, request_as
 from tests.console.access import dialog, fill_rule, take_token, user_on
 from tests.console.clusters import post
-from tests.console.keys.store import open_session, press, put, send, submit, value_of
-from tests.security.issuers import FakeIssuer
+from tests.support.cluster.secure import new_token, request_as
+from tests.support.console.key_store import open_session, press, put, send, submit, value_of
+from tests.support.security.issuers import FakeIssuer
+
+pytestmark = pytest.mark.system
 
 IN_DOUBT = "may or may not have been made"
 

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import (
+from tests.console.leader_change import save_while_the_leader_changes
+from tests.support.ciphertexts import ENCRYPTED, ROTATED
+from tests.support.console.key_store import (
     add_setting,
     editor,
     go,
@@ -23,10 +25,10 @@ from tests.console.keys.store import (
     value_of,
     values_of,
 )
-from tests.console.leader_change import save_while_the_leader_changes
-from tests.console.tabs import MARKUP
-from tests.support.ciphertexts import ENCRYPTED, ROTATED
+from tests.support.console.tabs import MARKUP
 from tests.support.scale import scaled
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture

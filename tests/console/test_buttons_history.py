@@ -7,7 +7,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import (
+from tests.support.console.key_store import (
     delete,
     go,
     open_session,
@@ -20,6 +20,8 @@ from tests.console.keys.store import (
     value_of,
     values_of,
 )
+
+pytestmark = pytest.mark.system
 
 ENCRYPTED = "anchor-age-v1:YWdlLWVuY3J5cHRpb24ub3JnL3Yx"
 IN_DOUBT = "may or may not have been made"

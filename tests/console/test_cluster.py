@@ -7,13 +7,16 @@ import re
 from contextlib import contextmanager
 from urllib.parse import quote
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.harness.secure import new_token, request_as
-from tests.cluster.processes import running_cluster
-from tests.console.tabs import MARKUP, assert_fits, origin
-from tests.diagnostics.doctor.reports import witness_field
+from tests.support.cluster.processes import running_cluster
+from tests.support.cluster.secure import new_token, request_as
+from tests.support.console.tabs import MARKUP, assert_fits, origin
+from tests.support.diagnostics.doctor_reports import witness_field
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 
 def region(page, name):

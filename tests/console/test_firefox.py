@@ -6,10 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import Cluster
 from tests.console.firefox import firefox_page
 from tests.console.leader_change import save_while_the_leader_changes
+from tests.support.cluster.processes import Cluster
 from tests.support.programs.debian import NotFoundError
+
+pytestmark = pytest.mark.extended
 
 
 def test_a_save_outlasts_a_change_of_leader(cluster: Cluster, tmp_path: Path) -> None:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import re
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.console.tabs import assert_fits, origin
+from tests.support.console.tabs import assert_fits, origin
+
+pytestmark = pytest.mark.extended
 
 HEADINGS = {
     "keys": "Keys",

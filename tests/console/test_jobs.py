@@ -2,11 +2,14 @@
 
 import time
 
+import pytest
 from playwright.sync_api import expect
 
 from anchor.conventions.jobs import Outcome, Progress, Record, Run
 from tests.console.clusters import post
-from tests.console.tabs import MARKUP, assert_fits
+from tests.support.console.tabs import MARKUP, assert_fits
+
+pytestmark = pytest.mark.system
 
 HOUR_MS = 3_600_000
 

@@ -8,11 +8,13 @@ import pytest
 from playwright.sync_api import expect
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.harness.secure import request_as
-from tests.cluster.processes import RESPONSE_SECONDS
 from tests.console.clusters import cluster_with_tokens, post
-from tests.console.tabs import assert_fits, origin
-from tests.security.issuers import FakeIssuer
+from tests.support.cluster.processes import RESPONSE_SECONDS
+from tests.support.cluster.secure import request_as
+from tests.support.console.tabs import assert_fits, origin
+from tests.support.security.issuers import FakeIssuer
+
+pytestmark = pytest.mark.extended
 
 ANONYMOUS = "Every client without credentials"
 USERS = {

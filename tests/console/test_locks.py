@@ -10,9 +10,11 @@ import pytest
 from playwright.sync_api import expect
 
 from anchor.client import Client
-from tests.cluster.processes import RESPONSE_SECONDS
 from tests.console.clusters import post
-from tests.console.tabs import MARKUP, assert_fits
+from tests.support.cluster.processes import RESPONSE_SECONDS
+from tests.support.console.tabs import MARKUP, assert_fits
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture

@@ -5,13 +5,16 @@ from __future__ import annotations
 import json
 import subprocess
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.harness.secure import new_token
-from tests.cluster.processes import running_cluster
 from tests.console.clusters import cluster_with_tokens
-from tests.console.tabs import log_in, origin
-from tests.etcd.servers import program
+from tests.support.cluster.processes import running_cluster
+from tests.support.cluster.secure import new_token
+from tests.support.console.tabs import log_in, origin
+from tests.support.etcd.servers import program
+
+pytestmark = pytest.mark.extended
 
 
 def navigation(page):

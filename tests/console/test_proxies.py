@@ -5,9 +5,11 @@ from types import SimpleNamespace
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.processes import running_cluster
-from tests.console.keys.store import press, put, shown_value, value_of
+from tests.support.cluster.processes import running_cluster
+from tests.support.console.key_store import press, put, shown_value, value_of
 from tests.support.programs.proxies import plain_nginx
+
+pytestmark = pytest.mark.extended
 
 HOST = "console.localhost"  # a browser resolves it to loopback
 

@@ -3,12 +3,15 @@
 import shlex
 import subprocess
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.processes import command
 from tests.console.rollout_hosts import client, expect_states, start_host
-from tests.console.tabs import MARKUP
+from tests.support.cluster.processes import command
+from tests.support.console.tabs import MARKUP
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 __all__ = ["client", "start_host"]
 

@@ -3,14 +3,17 @@
 import json
 import re
 
+import pytest
 from playwright.sync_api import expect
 
 from anchor.conventions.rollouts import Attempt, Status, digest_of, encode
 from tests.console.clusters import post
-from tests.console.keys.store import press, put_all
 from tests.console.rollout_hosts import client, expect_states, start_host, table_of
-from tests.console.tabs import MARKUP, assert_fits
+from tests.support.console.key_store import press, put_all
+from tests.support.console.tabs import MARKUP, assert_fits
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 __all__ = ["client", "start_host"]
 

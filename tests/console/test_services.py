@@ -8,10 +8,12 @@ from playwright.sync_api import expect
 
 from anchor.client import Client
 from anchor.conventions import instances
-from tests.api.kv.instance_keys import keys_of
-from tests.cluster.processes import running_cluster
 from tests.console.clusters import post
-from tests.console.tabs import MARKUP, assert_fits
+from tests.support.api.instance_keys import keys_of
+from tests.support.cluster.processes import running_cluster
+from tests.support.console.tabs import MARKUP, assert_fits
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.processes import running_cluster
-from tests.console.tabs import origin
+from tests.support.cluster.processes import running_cluster
+from tests.support.console.tabs import origin
+
+pytestmark = pytest.mark.system
 
 
 def serve_page(page, url, html):

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import pytest
+
 from anchor.cli.planned_writes.conflicts import UndoChecker
 from anchor.cli.planned_writes.plan import Plan, State
 from anchor.client import Client
 from anchor.conventions.jobs import Record
 from anchor.conventions.rollouts import Attempt, Version, encode
-from tests.console.keys.store import transact
+from tests.support.console.key_store import transact
+
+pytestmark = pytest.mark.system
 
 A, B, C = ({"value": each} for each in "abc")
 TTL, ABSENT = {"ttl": "1h"}, {}

@@ -9,10 +9,12 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.harness.secure import new_token
-from tests.cluster.processes import running_cluster
-from tests.console.tabs import MARKUP, PHONE, assert_fits
+from tests.support.cluster.processes import running_cluster
+from tests.support.cluster.secure import new_token
+from tests.support.console.tabs import MARKUP, PHONE, assert_fits
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 SIZES = {"pods/web/a": 40_000, "pods/web/b": 8_000, "pods/db/a": 12_000, "events/a": 30_000}
 SIZES |= {"leases/a": 6_000, "settings": 4_000}

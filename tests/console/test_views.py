@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.processes import Cluster
-from tests.console.tabs import Tabs
+from tests.support.cluster.processes import Cluster
+from tests.support.console.tabs import Tabs
+
+pytestmark = pytest.mark.system
 
 LIST_VIEWS = """async () => {
   const main = document.querySelector("script[type=module]").src;

@@ -8,9 +8,9 @@ import pytest
 
 from anchor.diagnostics.cluster import describe_cluster
 from anchor.node.inspection import Report
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.diagnostics.doctor.reports import witness_field
-from tests.security.pki import create_pki
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.diagnostics.doctor_reports import witness_field
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 

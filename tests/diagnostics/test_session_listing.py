@@ -6,8 +6,8 @@ import pytest
 
 from anchor.fsm import OpenSession, encode_command
 from anchor.security.permissions import ALL_KEYS, Permissions
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.stores import running_store
+from tests.support.api.secured_app import SecuredApp
+from tests.support.api.stores import running_store
 
 
 @pytest.fixture

@@ -7,10 +7,10 @@ import pytest
 
 from anchor.tui.model.cluster import Health, Sample, build_cluster
 from anchor.tui.model.status import parse_status
-from tests.cli.processes import run
-from tests.diagnostics.doctor.fixing import apply, wait_for
+from tests.support.cli.processes import run
+from tests.support.diagnostics.fixing import apply, wait_for
+from tests.support.node.witness_pair import running_pair
 from tests.support.waiting import eventually
-from tests.witness.pair import running_pair
 
 
 def wait_for_summary(node, text):

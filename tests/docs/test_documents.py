@@ -13,9 +13,9 @@ from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.usage import manual
 from anchor.node.monitoring.metric_definitions import SECTIONS
 from anchor.testing import plugin
-from tests.agent.discovery.page import COMMANDS as DISCOVERY_COMMANDS
 from tests.docs import reference
-from tests.docs.pages import PAGES, README, ROOT
+from tests.support.agent.discovery_page import COMMANDS as DISCOVERY_COMMANDS
+from tests.support.docs.pages import PAGES, README, ROOT
 
 DOCUMENTS = [README, *PAGES, *ROOT.glob("tests/**/*.md"), *ROOT.glob(".github/*.md")]
 

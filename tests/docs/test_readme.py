@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.agent.discovery.programs import SERVER
-from tests.docs.pages import README
-from tests.etcd.servers import program
-from tests.packaging.built_file import PATH, copy_cache, pyz, pyz_cache
-from tests.packaging.containers import OFFLINE
+from tests.support.agent.discovery_programs import SERVER
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.docs.pages import README
+from tests.support.etcd.servers import program
+from tests.support.packaging.built_file import PATH, copy_cache, pyz, pyz_cache
+from tests.support.packaging.containers import OFFLINE
 from tests.support.waiting import eventually
-from tests.tui.pty_terminal import Terminal
 
 __all__ = ["pyz", "pyz_cache"]
 

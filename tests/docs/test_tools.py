@@ -1,10 +1,10 @@
-"""The commands of the page on other tools. ``tests/past`` runs them with the real tools."""
+"""The commands of the page on other tools. ``tests/manual_commands`` runs the real tools."""
 
 import shlex
 
 from anchor.cli.parse import parse_command_line
 from anchor.client.core.lock_protocol import GRACE_FRACTION, SAFE_FRACTION
-from tests.past.document import DOCUMENTS, commands_in
+from tests.support.docs.document import DOCUMENTS, commands_in
 
 SAVE_SECONDS = 378  # until OpenTofu wrote errored.tfstate, while its packets were dropped
 

@@ -8,10 +8,10 @@ import pytest
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
 from anchor.client import Client
 from anchor.client.encryption import encrypt
-from tests.backup.locations.keys import new_identity
-from tests.cli.processes import COMMAND, environment
-from tests.cluster.processes import running_cluster
 from tests.durability.tracing import Trace
+from tests.support.backup.location_keys import new_identity
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cluster.processes import running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
 

@@ -6,10 +6,10 @@ import signal
 import pytest
 
 from anchor.client import Client
-from tests.cli.processes import COMMAND, environment
-from tests.cluster import forking
-from tests.cluster.processes import Cluster, NodeProcess, children_of
 from tests.durability.tracing import Trace
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cluster import forking
+from tests.support.cluster.processes import Cluster, NodeProcess, children_of
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
 

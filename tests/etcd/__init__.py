@@ -1,1 +1,1 @@
-"""Tests of etcd's API: against a store, against real clients, and compared with etcd."""
+"""Tests of etcd's API. ``tests/compatibility`` compares it with etcd, and runs its clients."""

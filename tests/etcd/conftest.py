@@ -8,8 +8,8 @@ import pytest
 
 from anchor.etcd.service import EtcdService
 from anchor.node.node import Node
-from tests.api.users import plain_service
-from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
+from tests.support.api.users import plain_service
+from tests.support.etcd.nodes import TIMEOUT_SECONDS, running_node
 
 
 @pytest.fixture(scope="module")

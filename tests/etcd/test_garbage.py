@@ -18,11 +18,11 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.api.serving import Client
-from tests.cluster import processes
-from tests.cluster.processes import running_cluster
-from tests.etcd.grpc.http2_client import Http2Client
-from tests.etcd.locks.clients import GrpcClient, await_queue
+from tests.support.api.serving import Client
+from tests.support.cluster import processes
+from tests.support.cluster.processes import running_cluster
+from tests.support.etcd.grpc.http2_client import Http2Client
+from tests.support.etcd.lock_clients import GrpcClient, await_queue
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -7,7 +7,13 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.etcd.logins import Client, create_watch, enable_auth, expire_logins, node_with_clock
+from tests.support.etcd.logins import (
+    Client,
+    create_watch,
+    enable_auth,
+    expire_logins,
+    node_with_clock,
+)
 
 pytestmark = pytest.mark.system
 

@@ -12,7 +12,7 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.election_pb2 import CampaignRequest, LeaderRequest
 from anchor.etcd.lock_pb2 import LockRequest
-from tests.etcd.logins import (
+from tests.support.etcd.logins import (
     END,
     Call,
     Client,

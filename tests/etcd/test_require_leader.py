@@ -10,8 +10,8 @@ from gevent.event import Event
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.replica.errors import NoLeader, Stopping
-from tests.api.stores import NodeStore, running_store
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.support.api.stores import NodeStore, running_store
+from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.support.waiting import eventually
 
 

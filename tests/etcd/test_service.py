@@ -5,7 +5,7 @@ from __future__ import annotations
 from anchor.etcd import election_pb2, etcd_pb2, health_pb2, lock_pb2
 from anchor.etcd.methods import METHODS, Service
 from anchor.node.node import Node
-from tests.api.users import plain_service
+from tests.support.api.users import plain_service
 
 
 def test_service_implements_every_method(node: Node) -> None:

@@ -14,9 +14,16 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from tests.cluster.processes import running_cluster
-from tests.etcd.grpc.raw_client import DATA, END_HEADERS, END_STREAM, HEADERS, RawClient, frame
-from tests.etcd.servers import Stubs
+from tests.support.cluster.processes import running_cluster
+from tests.support.etcd.grpc.raw_client import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    RawClient,
+    frame,
+)
+from tests.support.etcd.servers import Stubs
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import anchor
-from tests.cluster.harness.small_disk import MIB, small_disk
-from tests.cluster.processes import Cluster, command
+from tests.support.cluster.processes import Cluster, command
+from tests.support.cluster.small_disk import MIB, small_disk
 
 ROOT = Path(anchor.__file__).parent
 PACKAGES = "api backup diagnostics etcd event_loop node security storage system transport".split()  # noqa: SIM905

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.cli.importer.readers import FORMATS, read_source
 from anchor.formats.text import ImportFormatError
-from tests.formats.samples import keys_of
+from tests.support.cli.import_samples import keys_of
 
 PHP = r"""[PHP]
 ;;;;;;;;;;;;;

@@ -8,7 +8,7 @@ import pytest
 from anchor.cli.importer.readers import read_directory
 from anchor.formats.directory import convert_small_files
 from anchor.formats.text import Findings, ImportFormatError
-from tests.formats.samples import keys_of, parse_lines
+from tests.support.cli.import_samples import keys_of, parse_lines
 
 PROPERTIES = r"""! Written by hand
 title="Corner shop"

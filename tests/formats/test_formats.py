@@ -15,9 +15,9 @@ from anchor.cli.importer.readers import read_source
 from anchor.formats import json_reader
 from anchor.formats import text as text_files
 from anchor.formats.text import ImportFormatError
-from tests.cli.processes import run
-from tests.client.fakes import FakeNode, json_reply
-from tests.formats.samples import ENTRIES, FILES, TEXTS, parse_lines
+from tests.support.cli.import_samples import ENTRIES, FILES, TEXTS, parse_lines
+from tests.support.cli.processes import run
+from tests.support.client.fakes import FakeNode, json_reply
 
 
 def convert(content: bytes, size: int = 1 << 20) -> bytes:

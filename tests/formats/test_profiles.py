@@ -3,7 +3,7 @@
 import pytest
 
 from anchor.formats.text import ImportFormatError
-from tests.formats.samples import keys_of
+from tests.support.cli.import_samples import keys_of
 
 ON = "spring.config.activate.on-profile"
 PROPERTIES = f"port=8080\nhost=a\n#---\n{ON}=dev\nport=81\n#---\n{ON}=prod\nport=80\n"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.fsm.separation import separating
+from tests.support.fsm.separation import separating
 
 
 @pytest.fixture(params=[False, True], ids=["whole", "separated"])

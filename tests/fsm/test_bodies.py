@@ -24,12 +24,12 @@ from anchor.fsm import (
     no_history_suffix,
 )
 from anchor.fsm.mvcc.records import history_key, referenced_bodies
-from tests.fsm.entries import entry_of
-from tests.fsm.mvcc.revocations import LEASE, entry, purge_all
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.random_log import Original
-from tests.fsm.separation import check_separated_member, misplaced_bodies
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.purging import purging_all_sessions
+from tests.support.fsm.random_log import Original
+from tests.support.fsm.revocations import LEASE, entry, purge_all
+from tests.support.fsm.separation import check_separated_member, misplaced_bodies
+from tests.support.fsm.stores import DictStore
 from tests.support.scale import scaled
 
 OLD, NEW = (letter * bodies.MIN_SEPARATED_BYTES for letter in (b"o", b"n"))

@@ -6,8 +6,8 @@ from anchor.fsm import Compact, StateMachine, encode_batch, encode_command, revi
 from anchor.fsm.apply.batch import EntryKind
 from anchor.fsm.apply.history import MAX_TRIMMED_RECORDS
 from anchor.replica.replica import MAX_WORK_BYTES
-from tests.fsm.entries import command, delete, entry, put
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import command, delete, entry, put
+from tests.support.fsm.stores import DictStore
 
 
 def test_apply_stops_after_the_entry_that_exceeds_the_limit() -> None:

@@ -19,8 +19,8 @@ from anchor.fsm import (
 from anchor.fsm.apply.history import LARGE_DELETION_KEYS
 from anchor.fsm.machine import LARGE_ENTRY_PAUSES
 from anchor.raft.entry import Entry
-from tests.fsm.entries import entry_of
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.stores import DictStore
 
 LEASE, TOKEN = 5, 7
 KEYS = [b"k%04d" % number for number in range(LARGE_DELETION_KEYS + 1)]

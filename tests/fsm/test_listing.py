@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from anchor.fsm import CommonPrefix, ListedKey, ListQuery, StateMachine, list_keys
 from anchor.fsm.listing import export_entries
-from tests.fsm.entries import command, put
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import command, put
+from tests.support.fsm.stores import DictStore
 
 KEYS = st.text("ab/\xff", min_size=1, max_size=4).map(lambda text: text.encode("latin-1"))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from anchor.fsm import Lifetime, ListQuery, Status, Write, list_locks, session_id
-from tests.fsm.driver import TOKEN, Driver
+from tests.support.fsm.driver import TOKEN, Driver
 
 
 def test_holders_are_the_head_of_the_queue_within_every_holders_limit() -> None:

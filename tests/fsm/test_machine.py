@@ -30,8 +30,8 @@ from anchor.fsm.encoding.batches import LIMITS_GRACE_SUFFIX
 from anchor.fsm.errors import OutOfOrderError
 from anchor.fsm.machine import MAX_DIGESTS
 from anchor.raft.entry import EntryKind as LogEntryKind
-from tests.fsm.entries import Operation, command, delete, entry, entry_of, legacy_value, put
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import Operation, command, delete, entry, entry_of, legacy_value, put
+from tests.support.fsm.stores import DictStore
 
 
 @pytest.fixture

@@ -12,9 +12,9 @@ from anchor.fsm import StateMachine
 from anchor.fsm.apply.batch import EntryKind
 from anchor.fsm.errors import OutOfOrderError
 from anchor.raft.entry import Entry
-from tests.fsm.entries import Operation, command, entry, legacy_value
-from tests.fsm.separation import check_separated_member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import Operation, command, entry, legacy_value
+from tests.support.fsm.separation import check_separated_member
+from tests.support.fsm.stores import DictStore
 
 pytestmark = pytest.mark.system
 

@@ -9,10 +9,10 @@ from anchor.fsm import Compact, LiveKeys, StateMachine, Write
 from anchor.fsm.queries import ChangesQuery, HistorySource, read_changes
 from anchor.fsm.replay import ReplayMachine, set_compacted
 from tests.fsm.expiry_index import check_expiry_index
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.random_log import KEYS, Original, backup_records
-from tests.fsm.separation import misplaced_bodies
-from tests.fsm.stores import DictStore
+from tests.support.fsm.purging import purging_all_sessions
+from tests.support.fsm.random_log import KEYS, Original, backup_records
+from tests.support.fsm.separation import misplaced_bodies
+from tests.support.fsm.stores import DictStore
 from tests.support.scale import scaled
 
 

@@ -27,8 +27,8 @@ from anchor.fsm import (
     prefix_end,
 )
 from anchor.fsm.transaction import is_read_only
-from tests.fsm.entries import entry_of
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.stores import DictStore
 
 A, B = Put(b"a", b"1"), Put(b"b", None)
 

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from anchor.fsm import SessionSequence, StateMachine, Status, Write, encode_batch, session_id
 from anchor.fsm.write_buffer import MAX_BYTES, WriteBuffer
 from anchor.raft import Entry, EntryKind
-from tests.fsm.driver import TOKEN, Driver
-from tests.fsm.entries import command, entry_of, put
-from tests.fsm.stores import DictStore
+from tests.support.fsm.driver import TOKEN, Driver
+from tests.support.fsm.entries import command, entry_of, put
+from tests.support.fsm.stores import DictStore
 
 KEYS = st.binary(max_size=2)
 CHANGES = st.dictionaries(KEYS, st.none() | st.binary(max_size=2), max_size=6)

@@ -14,6 +14,8 @@ from tests.fuzzing.mutators.protobuf_fields import mutate_protobuf_field, parse
 from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target
 
+pytestmark = pytest.mark.extended
+
 SEED = b"a long story that comes to a bad end, as such stories do"
 
 

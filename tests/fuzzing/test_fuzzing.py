@@ -12,6 +12,8 @@ from tests.fuzzing.mutators.mutator import Mutator
 from tests.fuzzing.targets import load_target, member
 from tests.support.plugins.seeds import SEED
 
+pytestmark = pytest.mark.system
+
 # Inputs per target, enough for a few seconds each.
 INPUTS = {
     "backups": 200,

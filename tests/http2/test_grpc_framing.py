@@ -17,7 +17,7 @@ from anchor.http2.grpc_framing import (
     timeout_seconds,
     trailers,
 )
-from tests.http2.messages import with_prefix
+from tests.support.transport.grpc_messages import with_prefix
 
 
 @pytest.mark.system

@@ -15,15 +15,15 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Self
 
-from tests.linearizability import Kind, Operation, Outcome
-from tests.linearizability.checker import check
-from tests.soak.workloads.connection import Certainty, HttpConnection
 from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
+from tests.support.cluster.http_connection import Certainty, HttpConnection
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability.checker import check
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from tests.cluster.processes import NodeProcess
+    from tests.support.cluster.processes import NodeProcess
 
 PAUSE_SECONDS = 0.2
 TIMEOUT_SECONDS = 3.0  # after this, the client continues on a new connection

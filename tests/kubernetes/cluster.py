@@ -11,13 +11,13 @@ from contextlib import closing, contextmanager, suppress
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Any
 
-from tests.cluster.processes import NodeProcess
-from tests.etcd.control_plane.api import ApiError
 from tests.kubernetes import programs
 from tests.kubernetes.clients import Clients
 from tests.kubernetes.kubelet import NODE
 from tests.kubernetes.programs import CommandError
 from tests.kubernetes.rendering import CHART, NAME
+from tests.support.cluster.processes import NodeProcess
+from tests.support.etcd.control_plane_api import ApiError
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:

@@ -19,14 +19,13 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
-from tests.etcd import servers
-from tests.etcd.control_plane import kubeadm
-from tests.etcd.control_plane.api import Api, ApiError
 from tests.kubernetes import programs
-from tests.kubernetes.dns import DOMAIN, resolv_conf
 from tests.kubernetes.images import build_images
 from tests.kubernetes.kubelet import Kubelet
-from tests.kubernetes.network import NODE_ADDRESS, SERVICES_NETWORK, Network
+from tests.support.etcd import kubeadm, servers
+from tests.support.etcd.control_plane_api import Api, ApiError
+from tests.support.kubernetes.dns import DOMAIN, resolv_conf
+from tests.support.kubernetes.network import NODE_ADDRESS, SERVICES_NETWORK, Network
 from tests.support.programs import nftables
 from tests.support.waiting import eventually
 

@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from tests.kubernetes.programs import run
 from tests.kubernetes.rendering import ROOT
-from tests.released.versions import RELEASED, sources_of
 from tests.support.programs.debian import locked
+from tests.support.released.versions import RELEASED, sources_of
 
 LAST_RELEASE = RELEASED[-1]
 OLD_IMAGE = {"tag": LAST_RELEASE.version}

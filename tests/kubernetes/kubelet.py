@@ -12,14 +12,14 @@ from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 
-from tests.etcd.control_plane.api import Api, ApiError
-from tests.kubernetes.dns import DnsServer
 from tests.kubernetes.images import Image
 from tests.kubernetes.lifecycle import TICK_SECONDS
-from tests.kubernetes.network import NODE_ADDRESS, Network
 from tests.kubernetes.pods import Pod
 from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.services import filters_of, records_of, routes_of
+from tests.support.etcd.control_plane_api import Api, ApiError
+from tests.support.kubernetes.dns import DnsServer
+from tests.support.kubernetes.network import NODE_ADDRESS, Network
 
 NODE = "node"
 NODE_HOST = "node.example"  # the name by which pods reach a test's own servers

@@ -15,9 +15,9 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import HttpsConnection, children_of
-from tests.kubernetes import container as launcher
 from tests.kubernetes.programs import DIE_WITH_PARENT, CommandError, run
+from tests.support.cluster.processes import HttpsConnection, children_of
+from tests.support.kubernetes import container as launcher
 
 if TYPE_CHECKING:
     from tests.kubernetes.pods import Pod

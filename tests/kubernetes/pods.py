@@ -9,13 +9,13 @@ from collections.abc import Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from tests.etcd.control_plane.api import Api, ApiError
-from tests.kubernetes.container import Container
 from tests.kubernetes.images import Image
 from tests.kubernetes.lifecycle import TICK_SECONDS, Lifecycle
 from tests.kubernetes.programs import DIE_WITH_PARENT
 from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.specification import Specification
+from tests.support.etcd.control_plane_api import Api, ApiError
+from tests.support.kubernetes.container import Container
 
 
 class Pod(threading.Thread):

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 
-from tests.etcd.control_plane.kubeadm import VERSION
+from tests.support.etcd.kubeadm import VERSION
 from tests.support.programs.conda import require_package
 
 # A command prefix. The program ends with the thread that started it, even if pytest is killed.

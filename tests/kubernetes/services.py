@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 
-from tests.kubernetes.dns import DOMAIN
 from tests.kubernetes.lifecycle import port_number
-from tests.kubernetes.network import ServiceRoute
 from tests.kubernetes.pods import Pod
 from tests.kubernetes.rendering import Manifest
+from tests.support.kubernetes.dns import DOMAIN
+from tests.support.kubernetes.network import ServiceRoute
 
 
 def records_of(services: list[Manifest], slices: list[Manifest]) -> dict[str, list[str]]:

@@ -8,16 +8,16 @@ from base64 import b64decode
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tests.kubernetes.container import Container
-from tests.kubernetes.dns import DOMAIN, resolv_conf
-from tests.kubernetes.network import NAMESPACES
+from tests.support.kubernetes.container import Container
+from tests.support.kubernetes.dns import DOMAIN, resolv_conf
+from tests.support.kubernetes.network import NAMESPACES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from tests.etcd.control_plane.api import Api
     from tests.kubernetes.images import Image
     from tests.kubernetes.rendering import Manifest
+    from tests.support.etcd.control_plane_api import Api
 
 
 def expand(text: str, known: Mapping[str, str]) -> str:

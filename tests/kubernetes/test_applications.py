@@ -15,7 +15,7 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from tests.kubernetes.cluster import Kubernetes
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.extended, pytest.mark.long]
 
 *_SETUP, FIRST_KEY = BLOCKS["prepare"].splitlines()
 WAIT = BLOCKS["change"].splitlines()[-1]

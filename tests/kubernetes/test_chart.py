@@ -27,6 +27,8 @@ from tests.kubernetes.rendering import CHART, ROOT, Manifest, Release, releases,
 from tests.kubernetes.rendering import render_errors as refused
 from tests.kubernetes.validation import pod_of, reference_errors, title
 
+pytestmark = pytest.mark.system
+
 NEW: dict[str, object] = {"secure": True, "certificates": {"secret": "own"}}
 CERT_MANAGER: dict[str, object] = {"secure": True, "certificates": {"issuer": {"name": "ours"}}}
 AWKWARD = """echo "it's so": '#1 {{ x }}\\' $(POD_NAME) <&>"""

@@ -16,6 +16,8 @@ from tests.kubernetes.cluster import Kubernetes
 from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.specification import expand
 
+pytestmark = pytest.mark.extended
+
 
 def pod(witness: str = "") -> Pod:
     launch = {"program": ["anchor"], "options": {"witness": witness} if witness else {}}

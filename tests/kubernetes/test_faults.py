@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.harness.loop_disk import fill
 from tests.kubernetes.programs import CommandError, run
+from tests.support.cluster.loop_disk import fill
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.kubernetes.cluster import Kubernetes
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.extended, pytest.mark.long]
 
 PODS = {"anchor-0", "anchor-1", "anchor-2"}
 

@@ -13,6 +13,8 @@ from tests.kubernetes.rendering import release
 from tests.kubernetes.validation import title
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.extended
+
 PODS = ("anchor-0", "anchor-1", "anchor-2")
 
 

@@ -12,6 +12,8 @@ import pytest
 
 from tests.kubernetes.rendering import CHART
 
+pytestmark = pytest.mark.system
+
 WITNESS = {"state": "ok", "degraded": False}
 
 

@@ -16,7 +16,9 @@ from anchor.cli.parse.actions import RunSubcommand
 from tests.kubernetes.recipes import BLOCKS, manifests, with_service_account
 from tests.kubernetes.rendering import Manifest
 from tests.kubernetes.validation import reference_errors
-from tests.security.issuers import FakeIssuer
+from tests.support.security.issuers import FakeIssuer
+
+pytestmark = pytest.mark.system
 
 KEYS = "/tmp/keys.json"  # noqa: S108 - in the pod
 

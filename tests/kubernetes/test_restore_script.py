@@ -10,6 +10,8 @@ import pytest
 
 from tests.kubernetes.rendering import CHART
 
+pytestmark = pytest.mark.system
+
 WARNING = "warning: if an intruder may have made any of them, restore with --users=old"
 QUESTION = "Keep these changes of access? [y/N]"
 KUBECTL = """#!/bin/sh

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from tests.kubernetes.cluster import Kubernetes
 
+pytestmark = pytest.mark.system
+
 PERMISSIVE = "--set=secure=true,settings.secure-mode=permissive"
 
 

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 import jwt
 import pytest
 
-from tests.cluster.harness.clocks import HostClock
-from tests.cluster.shims import compile_shim
 from tests.kubernetes.application import Shop
 from tests.kubernetes.programs import CommandError
 from tests.kubernetes.recipes import BLOCKS, with_service_account
+from tests.support.cluster.clocks import HostClock
+from tests.support.cluster.shims import compile_shim
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from tests.kubernetes.cluster import Kubernetes
     from tests.kubernetes.control_plane import ControlPlane
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.extended, pytest.mark.long]
 
 
 class Story(Shop):

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from tests.kubernetes.cluster import Kubernetes
     from tests.kubernetes.rendering import Manifest
 
+pytestmark = pytest.mark.system
+
 REUSE, RESET_THEN_REUSE = "--reuse-values", "--reset-then-reuse-values"
 OWN_VALUES = "--set=backup.schedule=@yearly,settings.quota-bytes=3GiB,pod.priorityClassName=none"
 """No such priority class exists, so no pod is created."""

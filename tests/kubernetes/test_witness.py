@@ -16,17 +16,17 @@ from pathlib import Path
 import pytest
 
 from anchor.security import pki_directory
-from tests.cluster.processes import HttpsConnection, command
 from tests.kubernetes.cluster import Kubernetes
 from tests.kubernetes.kubelet import NODE_HOST
-from tests.kubernetes.network import NODE_ADDRESS
 from tests.kubernetes.programs import DIE_WITH_PARENT, run
 from tests.kubernetes.rendering import Manifest
+from tests.support.cluster.processes import HttpsConnection, command
+from tests.support.kubernetes.network import NODE_ADDRESS
 from tests.support.programs import minio
 from tests.support.programs.seaweedfs import BUCKET, WRITER
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.extended, pytest.mark.long]
 
 PORT = 8443
 URL = f"https://{NODE_HOST}:{PORT}"

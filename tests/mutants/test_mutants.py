@@ -12,6 +12,8 @@ from tests.mutants.checking import Verdict, check_mutant
 from tests.mutants.mutant import Mutant
 from tests.mutants.table import MUTANTS
 
+pytestmark = pytest.mark.extended
+
 HARMLESS = Mutant(
     "harmless",
     "changes nothing",

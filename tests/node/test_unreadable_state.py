@@ -14,7 +14,7 @@ from anchor.node.work_loop import ReadGuard, WorkLoop
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, StorageError
 from anchor.storage.errors import translate, translate_os
-from tests.replica.replicas import World
+from tests.support.node.replicas import World
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from anchor.node.sync import Signal
 from anchor.node.work_loop import WorkLoop
-from tests.replica.replicas import World
+from tests.support.node.replicas import World
 
 
 def test_a_burst_of_messages_causes_one_read_of_the_log_before_the_loop_yields(monkeypatch):

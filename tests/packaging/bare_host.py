@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.process.namespaces import require_namespaces
+from tests.support.cli.namespaces import require_namespaces
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.programs import conda, debian
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.built_file import pyz, pyz_cache, standalone, standalone_cache
+from tests.support.packaging.built_file import pyz, pyz_cache, standalone, standalone_cache
 
 __all__ = ["pyz", "pyz_cache", "standalone", "standalone_cache"]
 

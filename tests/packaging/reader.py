@@ -9,9 +9,9 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from tests.packaging.built_file import ROOT
 from tests.packaging.ssh_hosts import USER, Site
 from tests.packaging.systemd_machine import Machine
+from tests.support.packaging.built_file import ROOT
 
 _BLOCK = re.compile(r"^```(sh|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 COMMAND = re.compile(r"for (?s:.*?)\bdone$|(?:.*(?:\\|&&)\n)*.+", re.MULTILINE)

@@ -16,7 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from tests.cluster.processes import children_of
+from tests.support.cluster.processes import children_of
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.waiting import eventually
 

@@ -11,8 +11,10 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from build_zipapp import cpython
-from tests.packaging.built_file import PYTHON, ROOT
 from tests.packaging.interpreters import TOO_NEW, find_python
+from tests.support.packaging.built_file import PYTHON, ROOT
+
+pytestmark = pytest.mark.system
 
 SOME_TESTS = "-m", "tests", "--default", "-n0", "tests/client/ticks"  # these need time zones
 

@@ -10,18 +10,20 @@ from contextlib import ExitStack
 import pytest
 
 from anchor.conventions.jobs import Record
-from tests.backup.locations.keys import new_identity
-from tests.cli.process.namespaces import NAMESPACE
-from tests.cluster.processes import children_of
-from tests.packaging import smoke
 from tests.packaging.bare_host import BareHost
-from tests.packaging.built_file import serve
+from tests.support.backup.location_keys import new_identity
+from tests.support.cli.namespaces import NAMESPACE
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.cluster.processes import children_of
+from tests.support.packaging import smoke
+from tests.support.packaging.built_file import serve
 from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.support.programs import debian
 from tests.support.programs.seaweedfs import WRITER
+from tests.support.testing.programs import PYTEST, output_of, python
 from tests.support.waiting import eventually
-from tests.testing.support import PYTEST, output_of, python
-from tests.tui.pty_terminal import Terminal
+
+pytestmark = pytest.mark.system
 
 DEBIAN_CA_STORE = "etc/ssl/certs/ca-certificates.crt"
 RHEL_CA_STORE = "etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"

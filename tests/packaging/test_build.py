@@ -16,8 +16,10 @@ import build_zipapp
 from anchor import console
 from anchor.cli.commands.installation import example
 from anchor.cli.usage import manual
-from tests.packaging.built_file import MAX_SIZE_BYTES, PYTHON, ROOT, build
-from tests.packaging.dockerfile import copy_context
+from tests.support.packaging.built_file import MAX_SIZE_BYTES, PYTHON, ROOT, build
+from tests.support.packaging.dockerfile import copy_context
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(name="names")

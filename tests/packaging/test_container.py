@@ -9,10 +9,14 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from tests.cli.process.namespaces import NAMESPACE, require_namespaces
-from tests.cluster.processes import children_of
-from tests.packaging.built_file import PYTHON
+import pytest
+
+from tests.support.cli.namespaces import NAMESPACE, require_namespaces
+from tests.support.cluster.processes import children_of
+from tests.support.packaging.built_file import PYTHON
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 
 def test_sigterm_stops_the_launcher_while_it_unpacks(

@@ -13,8 +13,10 @@ import pytest
 
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
-from tests.packaging.built_file import ROOT
+from tests.support.packaging.built_file import ROOT
 from tests.support.ports import consecutive_ports
+
+pytestmark = pytest.mark.extended
 
 EXAMPLES = ROOT / "examples"
 

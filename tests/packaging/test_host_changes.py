@@ -15,13 +15,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.locations.keys import new_identity
-from tests.packaging import smoke
-from tests.packaging.built_file import PYTHON, copy_cache
 from tests.packaging.interpreters import OTHERS, find_python
+from tests.support.backup.location_keys import new_identity
+from tests.support.packaging import smoke
+from tests.support.packaging.built_file import PYTHON, copy_cache
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 SECONDS = 120
 with_both_files = pytest.mark.parametrize("host", ["pyz", "standalone"], indirect=True)

@@ -10,16 +10,16 @@ from functools import partial
 
 import pytest
 
-from tests.packaging import smoke
-from tests.packaging.built_file import PYTHON, ROOT, back_up_to_s3, build, run, serve
 from tests.packaging.interpreters import SUPPORTED, find_python
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.packaging import smoke
+from tests.support.packaging.built_file import PYTHON, ROOT, back_up_to_s3, build, run, serve
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.support.programs import debian
 from tests.support.programs.conda import require_package
-from tests.tui.pty_terminal import Terminal
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.extended, pytest.mark.long]
 on_x86 = pytest.mark.skipif(platform.machine() != "x86_64", reason=f"{UNSUPPORTED}x86-64")
 
 

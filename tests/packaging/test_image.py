@@ -15,11 +15,13 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
 from anchor.conventions.jobs import Record
 from build_zipapp import fill_context
-from tests.packaging.containers import OFFLINE, RunningContainer
-from tests.packaging.dockerfile import StepError, steps, variables
-from tests.packaging.image import CONTEXT, PYTHON, SUITES, image_of, make, size_bytes
+from tests.support.packaging.containers import OFFLINE, RunningContainer
+from tests.support.packaging.dockerfile import StepError, steps, variables
+from tests.support.packaging.image import CONTEXT, PYTHON, SUITES, image_of, make, size_bytes
 from tests.support.programs import debian
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 # A module that no test loads could still need a library that the image lacks.
 IMPORT_ALL = """

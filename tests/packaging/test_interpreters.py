@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 import build_zipapp
-from tests.packaging.built_file import ROOT, build
 from tests.packaging.interpreters import OTHERS, find_python
+from tests.support.packaging.built_file import ROOT, build
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.mark.long

@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.built_file import PYTHON, run, serve
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.packaging.built_file import PYTHON, run, serve
 from tests.support.ports import consecutive_ports
-from tests.tui.pty_terminal import Terminal
+
+pytestmark = pytest.mark.extended
 
 STANDARD_MODULES = ("json", "logging", "statistics", "zipfile")
 

@@ -18,7 +18,9 @@ import pytest
 from markupsafe import _speedups
 
 from anchor.system import build_cache
-from tests.packaging.built_file import ROOT
+from tests.support.packaging.built_file import ROOT
+
+pytestmark = pytest.mark.extended
 
 NAME = "anchor.pyz_0123"
 

@@ -17,16 +17,18 @@ import pytest
 from prometheus_client import ProcessCollector
 
 from anchor.node.monitoring.metric_definitions import SECTIONS
-from tests.agent.discovery.programs import new_address, running
-from tests.cli.processes import COMMAND, environment
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import RESPONSE_SECONDS
-from tests.packaging.built_file import ROOT
-from tests.past.document import DOCUMENTS, commands_in
-from tests.security.pki import create_pki
+from tests.support.agent.discovery_programs import new_address, running
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cluster.processes import RESPONSE_SECONDS
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.docs.document import DOCUMENTS, commands_in
+from tests.support.packaging.built_file import ROOT
 from tests.support.programs.debian import require_packages
 from tests.support.programs.prometheus import promtool
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 ALERTS = ROOT / "examples/alerts.yml"
 DASHBOARD = ROOT / "examples/grafana-dashboard.json"
@@ -101,7 +103,6 @@ def values(address: str, query: str) -> list[dict[str, str]]:
     return []
 
 
-@pytest.mark.extended
 def test_prometheus_scrapes_a_secure_node_as_the_manual_describes(tmp_path: Path) -> None:
     program = require_packages("trixie", "prometheus") / "usr/bin/prometheus"
     page = commands_in(DOCUMENTS["monitoring"])

@@ -13,6 +13,8 @@ import pytest
 
 import build_zipapp
 
+pytestmark = pytest.mark.extended
+
 HINT = "check the network, or set PIP_INDEX_URL to a reachable index"
 
 

@@ -8,8 +8,10 @@ import sys
 
 import pytest
 
-from tests.packaging.built_file import PATH, ROOT, copy_cache
 from tests.packaging.interpreters import TOO_NEW, find_python
+from tests.support.packaging.built_file import PATH, ROOT, copy_cache
+
+pytestmark = pytest.mark.system
 
 CREATE_ENVIRONMENT = "from tests.__main__ import environment; print(environment((('client',),)))"
 

@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.built_file import PYTHON
 from tests.packaging.interpreters import find_python
+from tests.support.packaging.built_file import PYTHON
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")

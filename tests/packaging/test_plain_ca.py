@@ -14,15 +14,18 @@ import pytest
 
 from anchor.client import Client
 from anchor.security import pki_directory
-from tests.client.fakes import error_of
-from tests.cluster.processes import Cluster, bootstrap_single_node
-from tests.packaging.built_file import ROOT
 from tests.packaging.interpreters import SUPPORTED, find_python
+from tests.support.client.fakes import error_of
+from tests.support.cluster.processes import Cluster, bootstrap_single_node
+from tests.support.packaging.built_file import ROOT
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(
-    not all(map(shutil.which, ("openssl", "curl"))), reason="needs openssl and curl"
-)
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.skipif(
+        not all(map(shutil.which, ("openssl", "curl"))), reason="needs openssl and curl"
+    ),
+]
 
 # No certificate has a key usage, which Python 3.13 demands by default.
 CREATE = """

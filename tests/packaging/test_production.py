@@ -17,6 +17,7 @@ from tests.support.waiting import eventually
 
 SKIP_REASON = why_unavailable()
 pytestmark = [
+    pytest.mark.system,
     pytest.mark.long,
     pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON)),
 ]

@@ -8,10 +8,11 @@ import subprocess
 import pytest
 
 from anchor.cli.usage import manual
-from tests.agent.discovery.page import service_unit
+from tests.support.agent.discovery_page import service_unit
 from tests.support.programs import guest
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(4800)]  # it may get a third of a core
+# it may get a third of a core
+pytestmark = [pytest.mark.extended, pytest.mark.long, pytest.mark.timeout(4800)]
 
 CLIENTS = "web", "shop-config"
 INSTALL = (

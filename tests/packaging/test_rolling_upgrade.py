@@ -7,15 +7,16 @@ import subprocess
 
 import pytest
 
-from tests.packaging.built_file import ROOT, build, shared_directory, unpack_once
 from tests.packaging.reader import COMMAND, Reader, starts
 from tests.packaging.ssh_hosts import HOME, Site
 from tests.packaging.systemd_machine import why_unavailable
-from tests.released.versions import RELEASED
+from tests.support.packaging.built_file import ROOT, build, shared_directory, unpack_once
 from tests.support.programs.debian import locked
+from tests.support.released.versions import RELEASED
 
 SKIP_REASON = why_unavailable()
 pytestmark = [
+    pytest.mark.system,
     pytest.mark.long,
     pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON)),
 ]

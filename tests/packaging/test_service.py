@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from anchor.settings import VERSION
-from tests.agent.discovery import page
-from tests.packaging.built_file import PYTHON
 from tests.packaging.systemd_machine import Machine, why_unavailable
+from tests.support.agent import discovery_page as page
+from tests.support.packaging.built_file import PYTHON
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.programs.seaweedfs import WRITER
 from tests.support.waiting import eventually
@@ -22,6 +22,7 @@ SKIP_REASON = why_unavailable()
 if not shutil.which(PYTHON.name, path="/usr/local/bin:/usr/bin"):
     SKIP_REASON = f"needs {PYTHON.name} where services see it"
 pytestmark = [
+    pytest.mark.system,
     pytest.mark.long,
     pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON)),
 ]

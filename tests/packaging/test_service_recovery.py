@@ -9,13 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.locations.keys import new_identity
-from tests.packaging.built_file import PYTHON, ROOT
 from tests.packaging.systemd_machine import Machine, why_unavailable
+from tests.support.backup.location_keys import new_identity
+from tests.support.packaging.built_file import PYTHON, ROOT
 from tests.support.waiting import eventually
 
 SKIP_REASON = why_unavailable()
-pytestmark = pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON))
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON)),
+]
 
 DATA = "/var/lib/anchor/data"
 BACKUPS = "/mnt/nas/backups"

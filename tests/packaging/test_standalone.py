@@ -11,12 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.process.namespaces import require_namespaces
-from tests.packaging import smoke
-from tests.packaging.built_file import copy_cache
+from tests.support.cli.namespaces import require_namespaces
+from tests.support.packaging import smoke
+from tests.support.packaging.built_file import copy_cache
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
 from tests.support.programs import debian
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture(params=["dash", "bash", "busybox"])

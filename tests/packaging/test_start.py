@@ -18,6 +18,8 @@ import pytest
 
 from tests.support.plugins.tiers import UNSUPPORTED
 
+pytestmark = pytest.mark.extended
+
 PARENT = """
 import os, subprocess, sys
 from anchor.__main__ import main as child

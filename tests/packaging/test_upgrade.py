@@ -14,11 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness.network import Network
-from tests.packaging.built_file import ROOT
-from tests.released.versions import RELEASED, sources_of
+from tests.support.cluster.network import Network
+from tests.support.packaging.built_file import ROOT
 from tests.support.ports import free_ports
 from tests.support.programs.debian import require_packages
+from tests.support.released.versions import RELEASED, sources_of
+
+pytestmark = pytest.mark.extended
 
 SCRIPT = ROOT / "examples" / "upgrade.sh"
 

@@ -4,7 +4,7 @@ import pytest
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.testing import Node
-from tests.security.pki import create_pki
+from tests.support.security.pki import create_pki
 
 
 @pytest.fixture(scope="module", params=["plaintext", "TLS"])

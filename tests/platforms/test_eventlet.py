@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from tests.platforms.support import assert_passes, run
-from tests.testing.libraries import patching_libraries
+from tests.support.testing.libraries import patching_libraries
 
 pytestmark = pytest.mark.system
 

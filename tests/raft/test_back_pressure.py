@@ -7,9 +7,9 @@ from dataclasses import replace
 from anchor.raft import AppendEntries, Entry, EntryKind, HardState
 from anchor.raft.log import Log
 from anchor.raft.replication import MAX_READ_BYTES
-from tests.raft.harness import Cluster
-from tests.raft.server import OPTIONS
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.raft.harness import Cluster
+from tests.support.raft.server import OPTIONS
+from tests.support.storage.memory_log import MemoryLog
 
 
 def test_a_member_acknowledges_nothing_new_while_it_is_limited() -> None:

@@ -17,9 +17,9 @@ from anchor.raft import (
     Raft,
     Role,
 )
-from tests.raft.harness import Cluster, configuration
-from tests.raft.messages import append_entries
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.raft.harness import Cluster, configuration
+from tests.support.raft.messages import append_entries
+from tests.support.storage.memory_log import MemoryLog
 
 
 def fresh(member_id: str = "n1") -> Raft:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from anchor.raft import FreeSpace, RequestVote, Role
-from tests.raft.harness import followers_of_n1, report_unreachable
-from tests.raft.messages import sent
+from tests.support.raft.harness import followers_of_n1, report_unreachable
+from tests.support.raft.messages import sent
 
 
 @pytest.mark.parametrize("size", [3, 5])

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from anchor.raft import AppendEntries, AppendEntriesResponse, FreeSpace
-from tests.raft.harness import Cluster, configuration
-from tests.raft.server import OPTIONS
+from tests.support.raft.harness import Cluster, configuration
+from tests.support.raft.server import OPTIONS
 
 TIMEOUT_TICKS = OPTIONS.election_timeout_ticks
 

@@ -27,11 +27,11 @@ from anchor.raft import (
     Role,
 )
 from anchor.raft.log import Log
-from tests.raft.disk import SimulatedDisk
-from tests.raft.harness import Cluster, configuration, log_of
-from tests.raft.messages import request_vote, sent, timeout_now
-from tests.raft.network import between
-from tests.raft.server import Server
+from tests.support.raft.disk import SimulatedDisk
+from tests.support.raft.harness import Cluster, configuration, log_of
+from tests.support.raft.messages import request_vote, sent, timeout_now
+from tests.support.raft.network import between
+from tests.support.raft.server import Server
 
 
 def stable_cluster() -> Cluster:

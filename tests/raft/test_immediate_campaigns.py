@@ -7,9 +7,9 @@ from itertools import permutations
 import pytest
 
 from anchor.raft import Options, RequestVote, RequestVoteResponse, Role
-from tests.raft.harness import Cluster, followers_of_n1, report_unreachable
-from tests.raft.messages import sent
-from tests.raft.network import between
+from tests.support.raft.harness import Cluster, followers_of_n1, report_unreachable
+from tests.support.raft.messages import sent
+from tests.support.raft.network import between
 
 OPTIONS = Options()
 PAUSE = 2 * OPTIONS.heartbeat_ticks

@@ -14,7 +14,7 @@ from anchor.raft import (
     Options,
     Raft,
 )
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.storage.memory_log import MemoryLog
 
 
 def configuration(*members: Member, learners: frozenset[str] = frozenset()) -> Configuration:

@@ -7,10 +7,10 @@ import random
 import pytest
 
 from anchor.raft import AppendEntries, RequestVote, Role
-from tests.raft.harness import Cluster
-from tests.raft.messages import append_entries, append_response_to, request_vote, sent, vote
-from tests.raft.network import between
-from tests.raft.server import Server
+from tests.support.raft.harness import Cluster
+from tests.support.raft.messages import append_entries, append_response_to, request_vote, sent, vote
+from tests.support.raft.network import between
+from tests.support.raft.server import Server
 from tests.support.scale import scaled
 
 

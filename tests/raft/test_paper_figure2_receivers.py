@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from anchor.raft import Role
-from tests.raft.harness import Cluster
-from tests.raft.messages import (
+from tests.support.raft.harness import Cluster
+from tests.support.raft.messages import (
     append_entries,
     append_response_to,
     request_vote,
     vote,
     vote_response_to,
 )
-from tests.raft.server import Server
+from tests.support.raft.server import Server
 
 
 def voter(terms: tuple[int, ...] = (1, 1, 2), *, term: int = 0) -> Server:

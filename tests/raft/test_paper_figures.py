@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from anchor.raft import AppendEntries, AppendEntriesResponse, Message, Role
-from tests.raft.harness import Cluster
-from tests.raft.network import between
-from tests.raft.server import OPTIONS
+from tests.support.raft.harness import Cluster
+from tests.support.raft.network import between
+from tests.support.raft.server import OPTIONS
 
 # Figure 7: the logs when the leader of term 8 comes to power. Entry 1 is the configuration.
 LEADER = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)

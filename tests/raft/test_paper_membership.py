@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from anchor.raft import AppendEntries, Configuration, Role, TimeoutNow, UnknownMember
-from tests.raft.harness import Cluster, configuration
-from tests.raft.messages import sent
-from tests.raft.network import between
+from tests.support.raft.harness import Cluster, configuration
+from tests.support.raft.messages import sent
+from tests.support.raft.network import between
 
 
 def stable_cluster(

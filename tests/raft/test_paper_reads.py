@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from anchor.raft import AppendEntries, AppendEntriesResponse, Role
-from tests.raft.harness import Cluster
-from tests.raft.network import between
-from tests.raft.server import Server
+from tests.support.raft.harness import Cluster
+from tests.support.raft.network import between
+from tests.support.raft.server import Server
 
 
 def stable_cluster(size: int = 3) -> Cluster:

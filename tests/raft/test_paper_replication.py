@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from anchor.raft import AppendEntries, AppendEntriesResponse, EntryKind, NotLeader, Overloaded, Role
-from tests.raft.harness import Cluster
-from tests.raft.messages import acknowledgement, sent
-from tests.raft.network import between
-from tests.raft.server import OPTIONS
+from tests.support.raft.harness import Cluster
+from tests.support.raft.messages import acknowledgement, sent
+from tests.support.raft.network import between
+from tests.support.raft.server import OPTIONS
 
 
 def stable_cluster(size: int = 3, **keywords: object) -> Cluster:

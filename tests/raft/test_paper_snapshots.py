@@ -13,10 +13,10 @@ from anchor.raft import (
     InstallSnapshotResponse,
     SnapshotMetadata,
 )
-from tests.raft.harness import Cluster, configuration
-from tests.raft.messages import append_entries, append_response_to, sent
-from tests.raft.network import between
-from tests.raft.server import OPTIONS, AppliedState
+from tests.support.raft.harness import Cluster, configuration
+from tests.support.raft.messages import append_entries, append_response_to, sent
+from tests.support.raft.network import between
+from tests.support.raft.server import OPTIONS, AppliedState
 
 
 def cluster_with_lagging_follower(*, eager: bool = True, tail: int = 0) -> Cluster:

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from anchor.raft.peer_acks import MAX_INCARNATIONS, NO_ACKS, AckedState, PeerAcks
-from tests.raft.harness import Cluster
-from tests.raft.messages import acknowledgement, request_vote, vote
-from tests.raft.network import between
+from tests.support.raft.harness import Cluster
+from tests.support.raft.messages import acknowledgement, request_vote, vote
+from tests.support.raft.network import between
 
 ACKED = AckedState(term=5, match_index=80, committed_index=70)
 

@@ -19,8 +19,8 @@ from anchor.raft import (
     Role,
     SnapshotMetadata,
 )
-from tests.raft.harness import Cluster, configuration
-from tests.raft.messages import (
+from tests.support.raft.harness import Cluster, configuration
+from tests.support.raft.messages import (
     acknowledgement,
     append_entries,
     append_response_to,
@@ -30,8 +30,8 @@ from tests.raft.messages import (
     vote,
     vote_response_to,
 )
-from tests.raft.network import between
-from tests.raft.server import OPTIONS, AppliedState
+from tests.support.raft.network import between
+from tests.support.raft.server import OPTIONS, AppliedState
 
 
 def stable_cluster(voters: int = 3, *, learners: tuple[str, ...] = ()) -> Cluster:

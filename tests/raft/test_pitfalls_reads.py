@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from anchor.raft import AppendEntries, AppendEntriesResponse, RequestVote, Role, TimeoutNow
-from tests.raft.harness import Cluster
-from tests.raft.messages import (
+from tests.support.raft.harness import Cluster
+from tests.support.raft.messages import (
     append_entries,
     append_response_to,
     grants,
@@ -16,8 +16,8 @@ from tests.raft.messages import (
     timeout_now,
     vote,
 )
-from tests.raft.network import between
-from tests.raft.server import OPTIONS, Server
+from tests.support.raft.network import between
+from tests.support.raft.server import OPTIONS, Server
 
 
 def stable_cluster(size: int = 3) -> Cluster:

@@ -1,4 +1,4 @@
-"""A quick sample of simulation seeds. ``python -m tests.raft.simulation`` runs more."""
+"""A quick sample of simulation seeds. ``python -m tests.support.raft.simulation`` runs more."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from collections import Counter
 
 import pytest
 
-from tests.raft.simulation import Simulation
 from tests.support.plugins.seeds import FIRST_SEED
+from tests.support.raft.simulation import Simulation
 
 pytestmark = pytest.mark.system
 
@@ -65,7 +65,7 @@ def test_the_simulation_exercises_faults_and_makes_progress() -> None:
 def test_the_same_seed_is_the_same_run_in_any_process() -> None:
     """Nothing depends on set order, object addresses or the global random generator."""
     script = (
-        "from tests.raft.simulation import Simulation\n"
+        "from tests.support.raft.simulation import Simulation\n"
         "for seed in (3, 20, 22, 83): print(Simulation(seed).run().trace)\n"
     )
     traces = {

@@ -19,8 +19,8 @@ from anchor.raft import (
     SnapshotMetadata,
     TimeoutNow,
 )
-from tests.raft.harness import Cluster
-from tests.raft.messages import append_entries, request_vote, timeout_now, vote
+from tests.support.raft.harness import Cluster
+from tests.support.raft.messages import append_entries, request_vote, timeout_now, vote
 
 MAX = 2**63
 MAX_JUMP = 2**32  # the largest accepted term jump in the upper half of the range

@@ -48,10 +48,10 @@ from anchor.raft import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from tests.raft.harness import Cluster, configuration
-from tests.raft.invariants import Checker
-from tests.raft.network import MessageFilter, between
-from tests.raft.server import OPTIONS, Server
+from tests.support.raft.harness import Cluster, configuration
+from tests.support.raft.invariants import Checker
+from tests.support.raft.network import MessageFilter, between
+from tests.support.raft.server import OPTIONS, Server
 
 
 def entry_text(entry: Entry) -> str:

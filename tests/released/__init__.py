@@ -21,8 +21,8 @@ Maintenance:
 - If a comparison of programs fails, users' programs would fail too. Fix the product, unless users
   gain from the change. In that case, record it with the reason in ``corrections.py``, and put the
   user's step into the release notes. If a test of data fails, always fix the product.
-- After each release, add its version and commit to ``versions.py``, and empty the lists of
-  ``corrections.py``. ``conftest.py`` explains which releases CI runs.
+- After each release, add its version and commit to ``tests/support/released/versions.py``, and
+  empty the lists of ``corrections.py``. ``conftest.py`` explains which releases CI runs.
 - If a release stores a new kind of data, add a sample of it to ``features.py``.
 - ``contents.py`` runs with the packages of every version, and ``interface.py`` and ``program.py``
   with those of the last release too. When an internal name changes, make them accept both names.

@@ -13,8 +13,8 @@ from typing import cast
 
 import pytest
 
-from tests.released.running import require_sources
-from tests.released.versions import RELEASED, Released
+from tests.support.released.running import require_sources
+from tests.support.released.versions import RELEASED, Released
 
 
 @pytest.fixture(params=RELEASED, ids=str)

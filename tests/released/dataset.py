@@ -13,20 +13,20 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote_from_bytes
 
-from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster
 from tests.released.features import Check, Site, store_features
-from tests.released.running import require_sources
-from tests.released.versions import since
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.support.cluster.secure import make_secure
+from tests.support.released.running import require_sources
+from tests.support.released.versions import since
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from pathlib import Path
 
-    from tests.cluster.processes import NodeProcess
-    from tests.released.versions import Released
+    from tests.support.cluster.processes import NodeProcess
+    from tests.support.released.versions import Released
 
 STALE = {"X-Consistency": "stale"}  # read this node's own state
 BINARY_KEYS = (b"\x00", bytes(range(256)), b"\xff" * 4096, b"a/../b?c#d%", "schlüssel".encode())

@@ -16,12 +16,12 @@ from random import Random
 from subprocess import Popen
 from typing import Any, NamedTuple
 
-from tests.agent.discovery.programs import running
-from tests.cluster.harness.secure import new_token, request_as, with_certificate
-from tests.cluster.processes import NodeProcess, command
-from tests.released.running import run_subcommand
-from tests.released.versions import ROOT, Released, since
-from tests.security.issuers import FakeIssuer
+from tests.support.agent.discovery_programs import running
+from tests.support.cluster.processes import NodeProcess, command
+from tests.support.cluster.secure import new_token, request_as, with_certificate
+from tests.support.released.running import run_subcommand
+from tests.support.released.versions import ROOT, Released, since
+from tests.support.security.issuers import FakeIssuer
 from tests.support.waiting import eventually
 
 LARGE_SIZES = (5000, 20_000, 65_536, 1_000_000)  # Protocols 5 and 7 split at different sizes.

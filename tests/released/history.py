@@ -16,8 +16,8 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.cluster.processes import NodeProcess
     from tests.released.routes import RouteRecorder
+    from tests.support.cluster.processes import NodeProcess
 
 TRANSACTION = json.dumps(
     {

@@ -10,7 +10,7 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from tests.cluster.processes import Cluster, NodeProcess
+    from tests.support.cluster.processes import Cluster, NodeProcess
 
 FLAGS = ("--snapshot-entries", "50")
 

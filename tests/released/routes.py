@@ -16,7 +16,7 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from tests.cluster.processes import NodeProcess
+    from tests.support.cluster.processes import NodeProcess
 
 JSON_LINES = "application/x-ndjson"
 FRAMING = {"Date", "Content-Length", "Connection", "Server", "Transfer-Encoding"}

@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.processes import NodeProcess
-from tests.released.running import run_subcommand
 from tests.released.transcripts import Step
-from tests.released.versions import ROOT
+from tests.support.cluster.processes import NodeProcess
+from tests.support.released.running import run_subcommand
+from tests.support.released.versions import ROOT
 
 TABLES = {"status", "members", "leader"}
 SENTENCES = {"--version", "snapshot", "recover"}

@@ -7,8 +7,10 @@ from collections import defaultdict
 
 import pytest
 
-from tests.released.running import require_sources
-from tests.released.versions import RELEASED, ROOT, SINCE_PROTOCOL_5
+from tests.support.released.running import require_sources
+from tests.support.released.versions import RELEASED, ROOT, SINCE_PROTOCOL_5
+
+pytestmark = pytest.mark.system
 
 DATA = "test_data_directories_and_a_backup_of_a_release_open_with_identical_contents"
 ARCHIVE = "test_a_full_stop_keeps_the_witness_and_leaves_no_gap_in_the_archive"

@@ -8,18 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import Cluster, NodeProcess
 from tests.released.dataset import Dataset, Sample, released_cluster, site_of, store_sample_data
-from tests.released.running import (
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.secure import make_secure
+from tests.support.ports import free_ports
+from tests.support.released.running import (
     await_newest_protocol,
     run_script,
     run_snapshot,
     upgrade_after_full_stop,
 )
-from tests.released.versions import Released
-from tests.support.ports import free_ports
+from tests.support.released.versions import Released
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @pytest.mark.stored_data

@@ -1,12 +1,14 @@
 """``doctor`` in a cluster that still has members of the last release."""
 
+import pytest
+
 from anchor.cli.options.options import NODE_OPTIONS
 from anchor.diagnostics.checks.configuration import ADDED_SETTINGS
-from tests.cluster.processes import running_cluster
-from tests.diagnostics.doctor.fixing import EXPECTED, examine, problems_in, wait_for
-from tests.released.running import only_last
+from tests.support.cluster.processes import running_cluster
+from tests.support.diagnostics.fixing import EXPECTED, examine, problems_in, wait_for
+from tests.support.released.running import only_last
 
-pytestmark = only_last
+pytestmark = [pytest.mark.system, only_last]
 
 
 def test_only_the_settings_that_both_versions_know_are_compared(tmp_path, sources):

@@ -13,10 +13,12 @@ import pytest
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
 from anchor.fsm.transaction import MAX_NESTING
-from tests.cluster.processes import running_cluster
-from tests.released.running import run_snapshot, run_subcommand, single_node, start
-from tests.released.versions import VERSION_0_6, VERSION_0_7
+from tests.support.cluster.processes import running_cluster
+from tests.support.released.running import run_snapshot, run_subcommand, single_node, start
+from tests.support.released.versions import VERSION_0_6, VERSION_0_7
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 KEYS = 60
 

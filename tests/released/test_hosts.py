@@ -10,14 +10,14 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.agent.delivery.fleets import SERVER, Fleet
-from tests.agent.discovery.programs import running
-from tests.cluster.processes import command, running_cluster
-from tests.released.running import only_last, restart, run_subcommand
-from tests.released.versions import ROOT
+from tests.support.agent.discovery_programs import running
+from tests.support.agent.fleets import SERVER, Fleet
+from tests.support.cluster.processes import command, running_cluster
+from tests.support.released.running import only_last, restart, run_subcommand
+from tests.support.released.versions import ROOT
 from tests.support.waiting import eventually
 
-pytestmark = only_last
+pytestmark = [pytest.mark.system, only_last]
 
 
 @pytest.mark.parametrize("server", [None, SERVER], ids=["sync", "exec"])

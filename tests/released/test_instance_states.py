@@ -8,11 +8,13 @@ from typing import NamedTuple
 import pytest
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
-from tests.agent.discovery.programs import running
-from tests.cluster.processes import NodeProcess, command
-from tests.released.running import only_last, run_subcommand, single_node, start
-from tests.released.versions import ROOT, since
+from tests.support.agent.discovery_programs import running
+from tests.support.cluster.processes import NodeProcess, command
+from tests.support.released.running import only_last, run_subcommand, single_node, start
+from tests.support.released.versions import ROOT, since
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 ADDRESS, SECOND_ADDRESS = "127.0.0.7:80", "127.0.0.8:80"
 

@@ -5,16 +5,16 @@ import time
 
 import pytest
 
-from tests.cluster.harness.secure import make_secure, new_token, request_as
-from tests.cluster.processes import Cluster
-from tests.released.running import only_last, restart, run_subcommand
-from tests.security.issuers import FakeIssuer
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.secure import make_secure, new_token, request_as
+from tests.support.released.running import only_last, restart, run_subcommand
+from tests.support.security.issuers import FakeIssuer
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 CORP = FakeIssuer()
 
-pytestmark = only_last
+pytestmark = [pytest.mark.system, only_last]
 
 
 @pytest.fixture

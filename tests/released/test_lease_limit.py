@@ -4,9 +4,11 @@ import json
 
 import pytest
 
-from tests.cluster.processes import running_cluster
-from tests.released.running import upgrade_after_full_stop
-from tests.released.versions import PROTOCOL_6
+from tests.support.cluster.processes import running_cluster
+from tests.support.released.running import upgrade_after_full_stop
+from tests.support.released.versions import PROTOCOL_6
+
+pytestmark = pytest.mark.system
 
 
 def grant(node, lease):

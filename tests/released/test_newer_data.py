@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
-from tests.released.running import run_snapshot, run_subcommand, single_node, start
-from tests.released.versions import OLDER_PROTOCOLS, Released
+from tests.support.released.running import run_snapshot, run_subcommand, single_node, start
+from tests.support.released.versions import OLDER_PROTOCOLS, Released
+
+pytestmark = pytest.mark.system
 
 
 def files_of(directory: Path) -> dict[Path, bytes]:

@@ -7,9 +7,11 @@ from random import Random
 import pytest
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
-from tests.cluster.storage.erasing import write
-from tests.released.running import single_node, start
-from tests.released.versions import VERSION_0_5
+from tests.support.cluster.erasing import write
+from tests.support.released.running import single_node, start
+from tests.support.released.versions import VERSION_0_5
+
+pytestmark = pytest.mark.system
 
 KEYS, VALUE_BYTES = 100, 20_000
 

@@ -3,10 +3,12 @@
 import pytest
 
 from tests.cluster.membership import get_json, is_removed
-from tests.cluster.processes import running_cluster
-from tests.released.running import upgrade_after_full_stop
-from tests.released.versions import VERSION_0_7
+from tests.support.cluster.processes import running_cluster
+from tests.support.released.running import upgrade_after_full_stop
+from tests.support.released.versions import VERSION_0_7
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @pytest.mark.parametrize("released", [VERSION_0_7], ids=str)

@@ -8,13 +8,15 @@ import pytest
 from anchor.fsm import StateMachine
 from anchor.security.users import Accounts
 from anchor.storage import DataDirectory
-from tests.cluster.backups.support import await_archived, put
-from tests.cluster.harness.secure import new_token
-from tests.cluster.processes import NodeProcess
-from tests.released.running import require_sources, run_snapshot, run_subcommand
-from tests.released.versions import VERSION_0_9
+from tests.support.cluster.backups import await_archived, put
+from tests.support.cluster.processes import NodeProcess
+from tests.support.cluster.secure import new_token
 from tests.support.ports import free_ports
+from tests.support.released.running import require_sources, run_snapshot, run_subcommand
+from tests.support.released.versions import VERSION_0_9
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 class Site:

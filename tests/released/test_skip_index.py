@@ -7,9 +7,11 @@ import pytest
 from anchor.client import Client
 from anchor.fsm.mvcc.skip_index import MIN_SPAN_REVISIONS, SPAN_PREFIX
 from anchor.storage import DataDirectory
-from tests.released.running import require_sources, restart, run_subcommand, single_node
-from tests.released.versions import VERSION_0_6, VERSION_0_7
+from tests.support.released.running import require_sources, restart, run_subcommand, single_node
+from tests.support.released.versions import VERSION_0_6, VERSION_0_7
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @pytest.mark.parametrize("released", [VERSION_0_6], ids=str)

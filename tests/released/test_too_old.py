@@ -7,13 +7,15 @@ import json
 import pytest
 
 from anchor.conventions.protocols import BASE_PROTOCOL
-from tests.cli.processes import run
-from tests.cluster.harness.writers import Writers, missing_keys
-from tests.cluster.processes import running_cluster
-from tests.released.running import await_newest_protocol, restart
-from tests.released.versions import OLDER_PROTOCOLS, SINCE_PROTOCOL_5
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import running_cluster
+from tests.support.cluster.writers import Writers, missing_keys
+from tests.support.node.witness_pair import Pair
+from tests.support.released.running import await_newest_protocol, restart
+from tests.support.released.versions import OLDER_PROTOCOLS, SINCE_PROTOCOL_5
 from tests.support.waiting import eventually
-from tests.witness.pair import Pair
+
+pytestmark = pytest.mark.system
 
 ADVICE = "return this node to its release"
 WITH_WITNESS = [each for each in OLDER_PROTOCOLS if each in SINCE_PROTOCOL_5]

@@ -13,9 +13,11 @@ from pathlib import Path
 import pytest
 
 from anchor.storage import CorruptionError
-from tests.released.running import only_last
-from tests.storage.builders import NODE_ID, opened
-from tests.storage.torn_tails import PAGE_BYTES, newest_log, records_end, zero
+from tests.support.released.running import only_last
+from tests.support.storage.builders import NODE_ID, opened
+from tests.support.storage.torn_tails import PAGE_BYTES, newest_log, records_end, zero
+
+pytestmark = pytest.mark.system
 
 # Entries 1 to 4 are synced, and 5 and 6 are not. Each takes a little more than five pages.
 WRITER = """

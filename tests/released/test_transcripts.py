@@ -9,6 +9,8 @@ import pytest
 from tests.released.corrections import Correction, unexpected
 from tests.released.transcripts import Difference, Step, differences, normalized
 
+pytestmark = pytest.mark.system
+
 RELEASED = {"key": "a", "mod_index": 7, "version": 2, "entries": [{"next": None}], "term": 3}
 
 

@@ -4,13 +4,15 @@ import shlex
 
 import pytest
 
-from tests.cluster.processes import running_cluster
-from tests.cluster.storage.diverging import write
-from tests.diagnostics.doctor.fixing import examine, wait_for
-from tests.released.running import require_sources, run_subcommand
-from tests.released.versions import VERSION_0_9
+from tests.support.cluster.diverging import write
+from tests.support.cluster.processes import running_cluster
+from tests.support.diagnostics.fixing import examine, wait_for
 from tests.support.ports import free_ports
+from tests.support.released.running import require_sources, run_subcommand
+from tests.support.released.versions import VERSION_0_9
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture(params=[VERSION_0_9, None], ids=["released", "new"])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from anchor.replica.errors import CommitUnknown, PermissionsChanged
-from tests.replica.replicas import change_permissions, put, world_with_permissions
+from tests.support.node.replicas import change_permissions, put, world_with_permissions
 
 
 def test_write_authorized_by_a_lagging_member_is_rejected() -> None:

@@ -12,7 +12,7 @@ from anchor.replica.back_pressure import BULK_BACKLOG, FULL_BACKLOG, STUCK_ELECT
 from anchor.replica.errors import Overloaded
 from anchor.replica.replica import HUNG_ELECTION_TIMEOUTS, MAX_WORK_BYTES, Replica
 from anchor.replica.writes import MAX_ROUND_BYTES, WriteQueue
-from tests.replica.replicas import IDS, Client, World, delete, done, put
+from tests.support.node.replicas import IDS, Client, World, delete, done, put
 
 LARGE = bytes(1 << 20)
 TIMEOUT_TICKS = Options().election_timeout_ticks

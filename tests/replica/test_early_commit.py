@@ -6,7 +6,7 @@ import pytest
 
 from anchor.node.membership.auto_replace import required_index
 from anchor.raft import AppendEntriesResponse, FreeSpace
-from tests.replica.replicas import (
+from tests.support.node.replicas import (
     ELECTION_TICKS,
     IDS,
     Client,

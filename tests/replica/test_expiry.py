@@ -8,7 +8,7 @@ from anchor.fsm import Lifetime, Result, Status, Write, encode_command
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.raft import FreeSpace
-from tests.replica.replicas import TICK_MS, Client, World, converged, elected
+from tests.support.node.replicas import TICK_MS, Client, World, converged, elected
 
 TTL_MS = 2000
 

@@ -6,7 +6,7 @@ import pytest
 
 from anchor.replica.errors import NoLeader, RequestTimeout, Stopping
 from anchor.replica.reads import ReadQueue
-from tests.replica.replicas import Client
+from tests.support.node.replicas import Client
 
 
 def test_one_request_covers_all_waiting_reads() -> None:

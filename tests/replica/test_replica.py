@@ -11,7 +11,7 @@ from anchor.fsm import Result, encode_batch, encode_delete, encode_put
 from anchor.raft import Entry, FreeSpace, Role
 from anchor.replica.errors import DiskFull
 from anchor.replica.replica import Replica
-from tests.replica.replicas import IDS, Client, World, delete, put
+from tests.support.node.replicas import IDS, Client, World, delete, put
 
 
 def version(client: Client) -> int:

@@ -19,7 +19,7 @@ from anchor.fsm import (
 from anchor.fsm.encoding import batches
 from anchor.replica.errors import InvalidWrite
 from anchor.replica.writes import WriteQueue
-from tests.replica.replicas import Client, converged, elected, put
+from tests.support.node.replicas import Client, converged, elected, put
 
 VALID = encode_put(b"k", b"v")
 NESTED = reduce(lambda inner, _: Transaction((), (inner,)), range(60), Transaction())

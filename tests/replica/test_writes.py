@@ -12,7 +12,7 @@ from anchor.replica.errors import (
     Stopping,
 )
 from anchor.replica.writes import MAX_ROUND_BYTES, PendingBatch, WriteQueue
-from tests.replica.replicas import Client, done
+from tests.support.node.replicas import Client, done
 from tests.support.work import executed_lines
 
 RESULT = Result(existed=False, create_index=1, mod_index=1, version=1)

@@ -7,7 +7,7 @@ import pytest
 from anchor.security.auth_header import parse_authorization
 from anchor.security.passwords import login_token
 from anchor.security.users import new_token
-from tests.security.issuers import FakeIssuer
+from tests.support.security.issuers import FakeIssuer
 
 STORED, LOGIN = new_token().encode(), login_token("ann: é", "hash", b"key")
 TOKENS = {

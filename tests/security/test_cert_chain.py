@@ -11,8 +11,8 @@ import pytest
 
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.validation import preload_chain
-from tests.security.pki import intermediate_ca
 from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.security.pki import intermediate_ca
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason=f"{UNSUPPORTED}no memfd_create")
 

@@ -8,7 +8,7 @@ import ssl
 import pytest
 
 from anchor.security.client_hello import prefers_x25519
-from tests.security.support import hello_of
+from tests.support.security.handshakes import hello_of
 
 
 @pytest.mark.system

@@ -21,9 +21,9 @@ from anchor.security.credentials import Credentials, load
 from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.security.validation import BadCredentials, validate
 from anchor.settings import CredentialFiles
-from tests.security.ordinary import Issued
-from tests.security.pki import create_pki, files_in, intermediate_ca
-from tests.security.support import load_error
+from tests.support.security.handshakes import load_error
+from tests.support.security.ordinary import Issued
+from tests.support.security.pki import create_pki, files_in, intermediate_ca
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from anchor.security import pki_directory
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.credentials import BadCredentials, Credentials
 from anchor.security.names import CA_FILE, CA_KEY_FILE
-from tests.security.pki import create_pki, files_in
+from tests.support.security.pki import create_pki, files_in
 
 LEAF_DAYS = 825
 

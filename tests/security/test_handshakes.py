@@ -19,7 +19,7 @@ from anchor.security.credentials import TlsContexts, load
 from anchor.security.names import uris_in, user_in
 from anchor.security.tls import RECORD_BYTES
 from anchor.security.tls_handshake import TlsHandshake, run_handshake
-from tests.security.pki import create_pki, files_in
+from tests.support.security.pki import create_pki, files_in
 
 YEARS_SECONDS = 10 * 365 * 86_400
 

@@ -21,8 +21,8 @@ from anchor.security.jwts import usable_keys
 from anchor.security.names import MAX_NAME_BYTES
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import ISSUER, USER, User, removal_records
-from tests.security.issuers import FakeIssuer
 from tests.security.records import Records
+from tests.support.security.issuers import FakeIssuer
 
 CORP = FakeIssuer()
 HOUR = 3600

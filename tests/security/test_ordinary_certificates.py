@@ -14,8 +14,8 @@ from anchor.security.identities import Identities
 from anchor.security.names import is_valid_name
 from anchor.security.x509 import allows_server_authentication
 from anchor.settings import CredentialFiles, IdentityRules, TlsFiles
-from tests.security.ordinary import BOTH, CLIENT, SERVER, Issued
-from tests.security.support import load_error
+from tests.support.security.handshakes import load_error
+from tests.support.security.ordinary import BOTH, CLIENT, SERVER, Issued
 
 LISTED = IdentityRules(peer_common_names=("cp1",))
 

@@ -12,7 +12,7 @@ from anchor.security import pki_directory, private_files
 from anchor.security.credentials import load
 from anchor.security.users import hash_token
 from anchor.settings import CredentialFiles
-from tests.security.pki import create_pki
+from tests.support.security.pki import create_pki
 from tests.support.syncs import SyncRecorder
 
 

@@ -8,8 +8,8 @@ from anchor.cli.usage import manual
 from anchor.security.access_policy import AccessPolicy, Policy
 from anchor.security.permissions import ALL_PERMISSIONS
 from anchor.security.users import USER, User
-from tests.security.issuers import FakeIssuer
 from tests.security.records import Records
+from tests.support.security.issuers import FakeIssuer
 
 CORP = FakeIssuer()
 ANN, UUID = "ann@example.com", "aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee"

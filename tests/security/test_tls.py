@@ -16,7 +16,7 @@ from gevent import socket as green
 from anchor.security.credentials import TlsContexts, load
 from anchor.security.tls import RECORD_BYTES, TlsStream
 from anchor.security.tls_handshake import run_handshake
-from tests.security.pki import create_pki, files_in
+from tests.support.security.pki import create_pki, files_in
 
 Pair = tuple[TlsStream, ssl.SSLSocket]
 

@@ -1,17 +1,17 @@
-"""Invariants that involve more than the Raft core. See also ``tests.raft.invariants``."""
+"""Invariants that involve more than the Raft core. See also ``tests.support.raft.invariants``."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.raft.invariants import Checker, require
+from tests.support.raft.invariants import Checker, require
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from anchor.raft import Configuration
-    from tests.raft.server import Server
     from tests.simulation.world.node import Node
+    from tests.support.raft.server import Server
 
 MAX_PROMOTION_LAG = 100  # entries; the product promotes a learner only when its lag is smaller
 

@@ -23,11 +23,11 @@ from anchor.fsm import (
 )
 from anchor.fsm.commands import write_from_fields
 from anchor.fsm.encoding.batches import decode_batch
-from tests.fsm.model import Model
-from tests.linearizability.revisions import State
-from tests.raft.invariants import require
 from tests.simulation.stamps import StampModel
 from tests.simulation.workloads.ttl import ExpiryModel, without_queue_position
+from tests.support.fsm.model import Model
+from tests.support.linearizability.revisions import State
+from tests.support.raft.invariants import require
 
 HISTORICAL_READ_PROBABILITY = (
     0.1  # probability of checking a historical read after a node applies entries

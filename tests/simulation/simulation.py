@@ -11,13 +11,6 @@ from functools import partial
 
 from anchor.node.consistency import Consistency
 from anchor.raft import FreeSpace
-from tests import linearizability
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.separation import separating
-from tests.linearizability import Kind, Operation, Outcome
-from tests.linearizability.checker import check
-from tests.linearizability.revisions import check_revisions
-from tests.raft.invariants import Violation, require
 from tests.simulation.checkers import LeaseSafety
 from tests.simulation.faults.admin import install_this_release, raise_protocol
 from tests.simulation.faults.basic import ANY, TRIGGERING, Fault
@@ -35,6 +28,13 @@ from tests.simulation.world.cluster import Cluster, make_rng
 from tests.simulation.world.network import LOCAL_LATENCY_MS, RELIABLE
 from tests.simulation.world.node import Node, raft_options
 from tests.simulation.world.scheduler import Overridable
+from tests.support import linearizability
+from tests.support.fsm.purging import purging_all_sessions
+from tests.support.fsm.separation import separating
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability.checker import check
+from tests.support.linearizability.revisions import check_revisions
+from tests.support.raft.invariants import Violation, require
 
 CONVERGENCE_MS = 20_000.0  # ten maximum election timeouts
 POLL_MS = 50.0

@@ -9,8 +9,8 @@ from itertools import takewhile
 from anchor.fsm import RevisionTimes, Write, encode_author
 from anchor.fsm.attribution import Stamp, decode_author, decode_authors
 from anchor.fsm.encoding.records import APPLIED_KEY, encode_applied
-from tests.fsm.stores import stamp_of
-from tests.raft.invariants import require
+from tests.support.fsm.stores import stamp_of
+from tests.support.raft.invariants import require
 
 SECOND_US = 1_000_000
 

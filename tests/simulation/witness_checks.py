@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.raft import Configuration
-from tests.raft.invariants import Checker, CommittedEntries, require
+from tests.support.raft.invariants import Checker, CommittedEntries, require
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

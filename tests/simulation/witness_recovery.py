@@ -7,11 +7,11 @@ from collections.abc import Callable
 
 from anchor.fsm import Compact, Result, encode_command
 from anchor.raft import WitnessState
-from tests.raft.invariants import require
 from tests.simulation.faults.witness import propose_witness_step
 from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.node import TICK_MS, Node
 from tests.simulation.world.witness import FIRST_LOCATION
+from tests.support.raft.invariants import require
 
 # These are in election timeouts, and allow for slow clocks. The scenarios check the exact limits.
 RESTORATION_TIMEOUTS = 20

@@ -20,7 +20,7 @@ network, and one for lock holders. At the end of a round all faults are healed, 
 1. All nodes must agree on the leader and the members, and writes must succeed again.
 2. Every request that is safe to retry must get a response.
 3. Every key is read, and all nodes must have the same applied index and digest.
-4. The history must be linearizable for each key (:mod:`tests.linearizability`).
+4. The history must be linearizable for each key (:mod:`tests.support.linearizability`).
 5. Every watcher must have received each change exactly once, in order and grouped by revision,
    consistent with the writers' responses and with the other watchers.
 6. One sequence of revisions must explain all responses and events across all keys, which rules out

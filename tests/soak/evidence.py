@@ -6,17 +6,17 @@ import shutil
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from tests.linearizability.recording import write_history
-from tests.linearizability.report.page import render_html
+from tests.support.linearizability.recording import write_history
+from tests.support.linearizability.report.page import render_html
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from pathlib import Path
 
-    from tests.linearizability import Operation
-    from tests.linearizability.checker import Violation
     from tests.soak.hosts import Hosts
     from tests.soak.rounds import Round
+    from tests.support.linearizability import Operation
+    from tests.support.linearizability.checker import Violation
 
 
 def keep_evidence(finished: Round, hosts: Hosts) -> None:

@@ -14,12 +14,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Self
 
-from tests.cluster.harness.clocks import HostClock
-from tests.cluster.harness.loop_disk import Disk, unavailable_reason
-from tests.cluster.harness.network import Network
-from tests.cluster.processes import Cluster, NodeProcess
-from tests.cluster.shims import compile_shim
 from tests.soak.workloads.lock_holders import HOLDERS, Holders
+from tests.support.cluster.clocks import HostClock
+from tests.support.cluster.loop_disk import Disk, unavailable_reason
+from tests.support.cluster.network import Network
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.shims import compile_shim
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 

@@ -9,12 +9,9 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from tests.linearizability import Kind, Operation, Outcome
-from tests.linearizability.checker import Violation, check
 from tests.soak.checks.watcher_group import WatcherGroup
 from tests.soak.checks.write_counts import FinalEntry, check_write_counts
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.connections import EtcdApi
 from tests.soak.etcd.etags import etags_of, with_etags
 from tests.soak.etcd.leases import LeaseService
 from tests.soak.etcd.watchers import GrpcWatcher, JsonWatcher
@@ -23,11 +20,14 @@ from tests.soak.faults.lanes import Lane
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
 from tests.soak.workloads.asyncio_client import AsyncioConnection, AsyncioWatcher
 from tests.soak.workloads.clients import Client, Style
-from tests.soak.workloads.connection import Certainty, HttpConnection, Reply
 from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
 from tests.soak.workloads.services import SERVICES, Service, check_early_expiry, check_late_expiry
 from tests.soak.workloads.transactions import Transaction
+from tests.support.cluster.etcd_connections import EtcdApi
+from tests.support.cluster.http_connection import Certainty, HttpConnection, Reply
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability.checker import Violation, check
 from tests.support.waiting import eventually
 
 CLIENTS_PER_STYLE = 2  # plus one reader that is pinned to each node

@@ -9,8 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
-from tests.cluster.harness.network import unavailable_reason as no_rules
 from tests.soak.checks.restores import RestoreCheck, archive_flags
 from tests.soak.faults.catalog import BY_NAME, Fault, Kind, possible_lanes
 from tests.soak.faults.holder import current_holder, paused
@@ -24,10 +22,12 @@ from tests.soak.rounds import CONSISTENCIES, Round
 from tests.soak.support import assert_passed
 from tests.soak.workloads import lock_holders as holders
 from tests.soak.workloads.lock_holders import Holder
+from tests.support.cluster.loop_disk import unavailable_reason as no_disks
+from tests.support.cluster.network import unavailable_reason as no_rules
 from tests.support.plugins.seeds import SEED
 from tests.support.waiting import POLL_SECONDS, eventually
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.system, pytest.mark.long]
 
 MIXED_SECONDS = 12.0
 # Faults are grouped into rounds, because a round's setup and checks take longer than most faults. A

@@ -5,10 +5,14 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import cast
 
+import pytest
+
 from tests.soak.faults.catalog import BY_NAME
 from tests.soak.faults.lanes import Lane
 from tests.soak.rounds import Round
 from tests.soak.runner import Totals, summary_of
+
+pytestmark = pytest.mark.system
 
 
 class Finished(Round):

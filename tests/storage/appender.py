@@ -8,7 +8,7 @@ from pathlib import Path
 from anchor.fsm import StateMachine
 from anchor.raft import HardState
 from anchor.storage import DataDirectory
-from tests.storage.builders import NODE_ID, configuration, entry
+from tests.support.storage.builders import NODE_ID, configuration, entry
 
 
 def main() -> None:

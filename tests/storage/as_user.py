@@ -17,8 +17,8 @@ import pytest
 
 from anchor.cli.serve import preflight
 from anchor.storage import StorageError
-from tests.storage.builders import opened
-from tests.storage.snapshots.support import grow
+from tests.support.storage.builders import opened
+from tests.support.storage.snapshots import grow
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can be another user")
 

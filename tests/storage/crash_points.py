@@ -1,9 +1,9 @@
 """Kills a child at each file change. The arguments are SCENARIO, DIRECTORY and EVERY.
 
-It needs ``tests/cluster/dies_at.c`` preloaded. A child runs the scenario and is killed just before
-its nth file change. Another child then opens the directory and checks that everything known to be
-durable is there. This repeats for every EVERY-th n until a child finishes. Each failure prints a
-line.
+It needs ``tests/support/cluster/shims/dies_at.c`` preloaded. A child runs the scenario and is
+killed just before its nth file change. Another child then opens the directory and checks that
+everything known to be durable is there. This repeats for every EVERY-th n until a child finishes.
+Each failure prints a line.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory
 from anchor.storage.snapshots import SnapshotStaging, SnapshotStore
 from tests.storage import large_values
-from tests.storage.builders import NODE_ID, configuration, opened, table_linker
-from tests.storage.snapshots.support import copy_snapshot, grow, join
+from tests.support.storage.builders import NODE_ID, configuration, opened, table_linker
+from tests.support.storage.snapshots import copy_snapshot, grow, join
 
 EVERYTHING = 1 << 30
 LAST_INDEX = 60  # of every scenario

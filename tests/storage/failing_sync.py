@@ -1,6 +1,6 @@
 """A process that syncs its log to a failing disk, and prints the result.
 
-It needs ``tests/cluster/fsync_faults.c`` preloaded.
+It needs ``tests/support/cluster/shims/fsync_faults.c`` preloaded.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from pathlib import Path
 from anchor.raft import HardState
 from anchor.storage import DataDirectory
 from anchor.storage.errors import SyncError
-from tests.storage.builders import NODE_ID, entry
+from tests.support.storage.builders import NODE_ID, entry
 
 
 def main(path: Path) -> None:

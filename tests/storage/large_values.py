@@ -12,9 +12,9 @@ from anchor.raft import Entry
 from anchor.storage import DataDirectory, rocks
 from anchor.storage.state import blobs
 from anchor.storage.state.blobs import GarbagePolicy
-from tests.fsm.entries import entry_of
-from tests.fsm.separation import misplaced_bodies
-from tests.storage.builders import configuration
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.separation import misplaced_bodies
+from tests.support.storage.builders import configuration
 
 KEYS, KEPT_REVISIONS = 7, 3
 

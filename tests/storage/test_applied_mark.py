@@ -6,7 +6,7 @@ from anchor.fsm import StateMachine, encode_batch, encode_put
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.storage.applied_mark import encode_mark, replay_to_mark, write_mark
 from anchor.storage.directory import APPLIED_FILE
-from tests.storage.builders import opened
+from tests.support.storage.builders import opened
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from anchor.node.diskspace.monitor import DirectoryLoad
-from tests.cluster.shims import compile_shim
 from tests.storage import hung_syncs
-from tests.storage.builders import opened
+from tests.support.cluster.shims import compile_shim
+from tests.support.storage.builders import opened
 
 LARGE = bytes(1 << 20)
 

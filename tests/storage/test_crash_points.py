@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.shims import compile_shim
 from tests.storage.crash_points import SCENARIOS
+from tests.support.cluster.shims import compile_shim
 
 # Of about 2,000 crash points. ``EVERY = 1`` tries all of them, which takes minutes.
 EVERY = 29

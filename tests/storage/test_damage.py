@@ -12,9 +12,9 @@ import pytest
 from anchor.fsm import StateMachine
 from anchor.raft import Entry, HardState
 from anchor.storage import CorruptionError, DataDirectory, StorageError
-from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, fill, opened
 from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
+from tests.support.storage.builders import NODE_ID, as_after_a_crash, configuration, fill, opened
 
 LAST = 400
 

@@ -21,7 +21,7 @@ from anchor.storage import directory as module
 from anchor.storage.errors import ForeignDirectoryError, LockedError, UnsupportedFormatError
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, WriteCounts
 from anchor.storage.log.sync_mark import SyncMark
-from tests.storage.builders import (
+from tests.support.storage.builders import (
     NODE_ID,
     as_after_a_crash,
     configuration,

@@ -20,8 +20,8 @@ from anchor.storage.disk_space import (
     DiskSpace,
 )
 from anchor.storage.state.database import RocksState
-from tests.cluster.harness.small_disk import small_disk
-from tests.storage.builders import opened
+from tests.support.cluster.small_disk import small_disk
+from tests.support.storage.builders import opened
 from tests.support.waiting import eventually
 
 MIB = 1 << 20

@@ -15,10 +15,10 @@ from anchor.storage import CorruptionError, DataDirectory
 from anchor.storage.errors import UnsupportedFormatError
 from anchor.storage.formats import FORMAT_OF_PROTOCOL
 from anchor.storage.log.stable import DIRECTORY_FORMAT
-from tests.backup.samples import INITIAL, backup_of, drained, reader
-from tests.storage.builders import NODE_ID, as_after_a_crash, opened
-from tests.storage.old_formats import bootstrap, each_protocol, enabling, stored_format
-from tests.storage.snapshots.support import copy_snapshot
+from tests.support.backup.samples import INITIAL, backup_of, drained, reader
+from tests.support.storage.builders import NODE_ID, as_after_a_crash, opened
+from tests.support.storage.old_formats import bootstrap, each_protocol, enabling, stored_format
+from tests.support.storage.snapshots import copy_snapshot
 
 
 def test_each_protocol_from_5_on_has_a_format_of_its_own() -> None:

@@ -12,8 +12,8 @@ import pytest
 from anchor.fsm import StateMachine
 from anchor.storage import DiskFullError
 from anchor.storage.hard_links import TableLinker
-from tests.storage.builders import opened, table_linker
-from tests.storage.snapshots.support import copy_snapshot, grow, join
+from tests.support.storage.builders import opened, table_linker
+from tests.support.storage.snapshots import copy_snapshot, grow, join
 
 
 @pytest.fixture

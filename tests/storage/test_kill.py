@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from anchor.raft import HardState
-from tests.storage.builders import entry, opened
+from tests.support.storage.builders import entry, opened
 
 pytestmark = pytest.mark.system
 

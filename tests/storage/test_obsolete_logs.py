@@ -18,8 +18,8 @@ from anchor.storage import DataDirectory
 from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.rocksdb_files.framing import HEADER, masked_crc
 from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifest
-from tests.storage.builders import as_after_a_crash, configuration, opened
-from tests.storage.torn_tails import (
+from tests.support.storage.builders import as_after_a_crash, configuration, opened
+from tests.support.storage.torn_tails import (
     PAGE_BYTES,
     STALE_MARK,
     append,

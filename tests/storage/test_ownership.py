@@ -16,7 +16,7 @@ from anchor.backup.restore import check_empty
 from anchor.storage.errors import ForeignDirectoryError
 from anchor.storage.ownership import permission_denied_message
 from tests.storage.as_user import as_root, run_as
-from tests.storage.builders import opened
+from tests.support.storage.builders import opened
 
 USER, ANOTHER, GROUP = 1234, 1235, 2345
 

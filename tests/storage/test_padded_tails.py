@@ -13,8 +13,8 @@ from anchor.storage import CorruptionError
 from anchor.storage.rocksdb_files import tails
 from anchor.storage.rocksdb_files.framing import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.tails import SECTOR_BYTES, Tail, find_tails
-from tests.storage.builders import as_after_a_crash, configuration, opened
-from tests.storage.torn_tails import (
+from tests.support.storage.builders import as_after_a_crash, configuration, opened
+from tests.support.storage.torn_tails import (
     LAST_SYNCED,
     PADDING_BYTES,
     Crashed,

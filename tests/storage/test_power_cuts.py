@@ -14,13 +14,19 @@ import pytest
 from anchor.storage import DataDirectory, StorageError
 from anchor.storage.state import blobs
 from anchor.system.fsync import sync_file
-from tests.cluster.harness import loop_disk
 from tests.storage import large_values
-from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
-from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, records_end, sync_in_background
+from tests.support.cluster import loop_disk
 from tests.support.plugins.seeds import SEED
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.scale import scaled
+from tests.support.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
+from tests.support.storage.torn_tails import (
+    PAGE_BYTES,
+    append,
+    newest_log,
+    records_end,
+    sync_in_background,
+)
 
 WRITE_AND_WAIT = 7  # SYNC_FILE_RANGE_WAIT_BEFORE, _WRITE and _WAIT_AFTER
 

@@ -9,8 +9,8 @@ import pytest
 
 from anchor.fsm import StateMachine
 from anchor.storage import CorruptionError, DataDirectory
-from tests.fsm.entries import command, put
-from tests.storage.builders import NODE_ID, configuration, entries, opened
+from tests.support.fsm.entries import command, put
+from tests.support.storage.builders import NODE_ID, configuration, entries, opened
 
 
 @pytest.fixture

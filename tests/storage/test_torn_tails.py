@@ -25,8 +25,10 @@ from anchor.storage.log.sync_receipts import encode_receipt
 from anchor.storage.rocksdb_files.framing import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.tails import SECTOR_BYTES, Tail, find_tails
-from tests.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
-from tests.storage.torn_tails import (
+from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.scale import scaled
+from tests.support.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
+from tests.support.storage.torn_tails import (
     LAST_SYNCED,
     PADDING_BYTES,
     PAGE_BYTES,
@@ -40,8 +42,6 @@ from tests.storage.torn_tails import (
     with_two_logs,
     zero,
 )
-from tests.support.plugins.tiers import UNSUPPORTED
-from tests.support.scale import scaled
 
 
 @pytest.fixture(scope="module", params=[0, PADDING_BYTES], ids=["plain", "padded"])

@@ -16,8 +16,8 @@ from anchor.storage.directory import MARK_FILE
 from anchor.storage.errors import UnsupportedFormatError
 from anchor.storage.log import stable
 from anchor.storage.log.stable import DIRECTORY_FORMAT
-from tests.storage import old_formats
-from tests.storage.builders import NODE_ID, configuration, opened
+from tests.support.storage import old_formats
+from tests.support.storage.builders import NODE_ID, configuration, opened
 from tests.support.unpacking import unpack
 
 # The protocol of each archived directory, and the digest of its state after the whole log.

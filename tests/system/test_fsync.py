@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from anchor.system import fsync
-from tests.platforms.linux import needs_linux
+from tests.support.linux import needs_linux
 from tests.support.syncs import SyncRecorder
 
 pytestmark = needs_linux

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from anchor.system.sd_notify import ServiceManager
-from tests.system.fake_systemd import FakeServiceManager
+from tests.support.programs.fake_systemd import FakeServiceManager
 
 
 @pytest.mark.parametrize("abstract", [False, True])

@@ -1,4 +1,4 @@
-"""Files on NFS 4 are opened without a delegation. ``witness/test_nfs.py`` has a real server."""
+"""Files on NFS 4 are opened without a delegation. ``tests/node/witness`` has a real server."""
 
 import os
 import stat

@@ -13,10 +13,10 @@ import pytest
 
 from anchor.testing import Cluster, Node, ServerError
 from anchor.testing.server import find_server
-from tests.cli.processes import run
-from tests.cluster.processes import is_running, wait_until_gone
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import is_running, wait_until_gone
+from tests.support.testing.programs import output_of, processes_of, python, script, supervisor_of
 from tests.support.waiting import eventually
-from tests.testing.support import output_of, processes_of, python, script, supervisor_of
 
 pytestmark = pytest.mark.system
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from anchor.testing import Node, ServerError, process
-from tests.testing.libraries import patching_libraries
-from tests.testing.support import output_of, python, script, supervisor_of
+from tests.support.testing.libraries import patching_libraries
+from tests.support.testing.programs import output_of, python, script, supervisor_of
 
 pytestmark = pytest.mark.system
 

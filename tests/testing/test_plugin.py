@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from anchor.testing import Node
-from tests.cluster.processes import wait_until_gone
-from tests.testing.support import PYTEST, output_of, processes_of, python, script
+from tests.support.cluster.processes import wait_until_gone
+from tests.support.testing.programs import PYTEST, output_of, processes_of, python, script
 
 pytestmark = pytest.mark.system
 

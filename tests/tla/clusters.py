@@ -13,7 +13,7 @@ from http.client import HTTPException
 from pathlib import Path
 from unittest import mock
 
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.waiting import eventually
 from tests.tla.traces import Step, Trace, completed
 

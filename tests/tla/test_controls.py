@@ -8,11 +8,15 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from tests.mutants.sources import copy_sources
 from tests.mutants.table import MUTANTS
 from tests.tla.checker import invalid_traces
 from tests.tla.trace_builder import SERVERS, TraceBuilder
 from tests.tla.traces import Step
+
+pytestmark = pytest.mark.extended
 
 
 def two_votes_in_a_term() -> TraceBuilder:

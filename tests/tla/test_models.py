@@ -6,7 +6,7 @@ import pytest
 
 from tests.tla.models import CONTROLS, MODELS, check, check_without
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.extended
 
 BY_NAME = {f"{control[0]}: {control[1]}": control for control in CONTROLS}
 

@@ -13,6 +13,8 @@ from tests.tla import clusters, simulations
 from tests.tla.checker import explain, invalid_traces
 from tests.tla.traces import witness_events
 
+pytestmark = pytest.mark.extended
+
 SEEDS = (9, 13, 16)  # lost disks, membership changes, snapshots, leadership transfers
 WITNESS_SEEDS = (2, 7, 8, 66, 70)  # four voters, a lost host, joint changes, a replaced witness
 WITNESS_EVENTS = {

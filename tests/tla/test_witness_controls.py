@@ -12,6 +12,8 @@ from tests.tla.checker import invalid_traces
 from tests.tla.simulations import record_with_failure
 from tests.tla.trace_builder import TraceBuilder
 
+pytestmark = pytest.mark.extended
+
 FOUR = ("a", "b", "c", "d")
 BLANK = {"id": "w", "version": 1, "term": 0, "vote": None, "floor": [0, 0], "holders": []}
 

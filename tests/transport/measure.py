@@ -51,7 +51,7 @@ def serve_ours() -> None:
     import gevent  # noqa: PLC0415 - only here
 
     from anchor.raft.configuration import Member  # noqa: PLC0415 - after the patching
-    from tests.transport.harness import Network, acknowledge, incarnation_of  # noqa: PLC0415 - the same
+    from tests.support.transport.harness import Network, acknowledge, incarnation_of  # noqa: PLC0415 - the same
 
     net = Network()
     node = net.add("b")
@@ -82,7 +82,7 @@ def ours(port: int) -> Callable[[], None]:
     """Return a function that sends one append and waits for its response."""
     from gevent.event import Event  # noqa: PLC0415 - only here
 
-    from tests.transport.harness import Network, append  # noqa: PLC0415 - after the patching
+    from tests.support.transport.harness import Network, append  # noqa: PLC0415 - after the patching
 
     net = Network()
     node = net.add("a")

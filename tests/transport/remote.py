@@ -19,7 +19,7 @@ import gevent
 
 from anchor.raft.configuration import Member
 from anchor.transport import LocalMember, Transport
-from tests.transport.harness import CLUSTER, OPTIONS, FakeNode, incarnation_of
+from tests.support.transport.harness import CLUSTER, OPTIONS, FakeNode, incarnation_of
 
 
 def main(member_id: str, port: int, *others: str) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from anchor.raft.configuration import Configuration, Member
 from anchor.raft.messages import InstallSnapshot, InstallSnapshotResponse, Message, SnapshotMetadata
 from anchor.transport import SnapshotFile, SnapshotManifest, SnapshotPosition, SnapshotRejected
-from tests.transport.harness import FakeNode
+from tests.support.transport.harness import FakeNode
 
 CONFIGURATION = Configuration({"b": Member("b", "h:1", "", 7)}, frozenset({"b"}))
 MESSAGE = InstallSnapshot(3, "a", "b", SnapshotMetadata(90, 2, CONFIGURATION, 5), 4)

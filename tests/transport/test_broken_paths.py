@@ -9,7 +9,7 @@ from anchor.transport import CallRejected, InspectRequest
 from anchor.transport.outgoing.channel import IDENTIFY
 from anchor.transport.outgoing.channel_set import TrafficClass
 from anchor.transport.rpc import client
-from tests.transport.harness import append, running_network
+from tests.support.transport.harness import append, running_network
 from tests.transport.relay import Relay, relay_to
 
 

@@ -18,7 +18,7 @@ from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import LocalMember, ProbeResult, Transport
 from anchor.transport.rpc import dialing
 from tests.support.ports import free_ports
-from tests.transport.harness import CLUSTER, OPTIONS, FakeNode, append
+from tests.support.transport.harness import CLUSTER, OPTIONS, FakeNode, append
 
 IDS = ("a", "b", "c")
 

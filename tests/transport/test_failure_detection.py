@@ -18,7 +18,7 @@ from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import CallTimeout, JoinRequest, TransportOptions
 from tests.support.ports import free_ports
 from tests.support.stopwatch import Stopwatch
-from tests.transport.harness import OPTIONS, FakeNode, Network, append, running_network
+from tests.support.transport.harness import OPTIONS, FakeNode, Network, append, running_network
 
 SILENCE_SECONDS = OPTIONS.silence_timeout_ms / 1000
 

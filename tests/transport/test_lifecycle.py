@@ -21,7 +21,13 @@ from anchor.transport import (
 )
 from anchor.transport.errors import BindFailed, ForwardClosed, PortInUse
 from tests.support.stopwatch import Stopwatch
-from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, running_network
+from tests.support.transport.harness import (
+    CLUSTER,
+    FakeNode,
+    append,
+    incarnation_of,
+    running_network,
+)
 
 
 def transport_at(address: str) -> Transport:

@@ -22,10 +22,10 @@ from anchor.transport.mtls import PeerTls
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
 from anchor.transport.requests import AdminRequest, Promote
-from tests.security.pki import create_pki, files_in
 from tests.support.ports import free_ports
-from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
-from tests.transport.incoming.caller import Caller
+from tests.support.security.pki import create_pki, files_in
+from tests.support.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
+from tests.support.transport.incoming_caller import Caller
 from tests.transport.snapshot_peers import MESSAGE, Receiver, manifest_of
 
 A, B = incarnation_of("a"), incarnation_of("b")

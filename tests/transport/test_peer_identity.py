@@ -11,8 +11,8 @@ from anchor.transport import codec
 from anchor.transport.mtls import PeerTls
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
-from tests.security.ordinary import BOTH, CLIENT, Issued
-from tests.transport.harness import CLUSTER, Network
+from tests.support.security.ordinary import BOTH, CLIENT, Issued
+from tests.support.transport.harness import CLUSTER, Network
 
 BY_NAME = IdentityRules(("b", "a"), ("a.example", "fd00::1"), has_peer_ca=True)
 BY_CA = IdentityRules(has_peer_ca=True)

@@ -24,8 +24,8 @@ from anchor.transport import (
 from anchor.transport.codec import Malformed
 from anchor.transport.outgoing import channel as channels
 from anchor.transport.outgoing.channel import Channel
+from tests.support.transport.harness import CLUSTER, Network, incarnation_of, running_network
 from tests.support.waiting import eventually
-from tests.transport.harness import CLUSTER, Network, incarnation_of, running_network
 from tests.transport.snapshot_peers import (
     CONTENTS,
     MESSAGE,

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 import pytest
 
 from anchor.tui.model.client import DashboardClient
-from tests.cluster.processes import running_cluster
-from tests.tui.pty_terminal import Terminal
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.cluster.processes import running_cluster
 
 pytestmark = pytest.mark.system
 

@@ -17,9 +17,9 @@ from anchor.conventions.instances import Instance
 from anchor.conventions.jobs import Outcome, Progress, Record
 from anchor.tui.live import LiveDashboard
 from anchor.tui.model.client import DashboardClient
-from tests.cluster.processes import running_cluster
+from tests.support.cli.pty_terminal import shows
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
-from tests.tui.pty_terminal import shows
 
 pytestmark = pytest.mark.system
 

@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 
 from anchor.tui.terminal import Terminal as OurTerminal
-from tests.cli.processes import run
-from tests.client.fakes import Act, FakeNode, Reply, json_reply, problem
-from tests.client.replies import ReceivedRequest
+from tests.support.cli.processes import run
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.client.fakes import Act, FakeNode, Reply, json_reply, problem
+from tests.support.client.replies import ReceivedRequest
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
 from tests.tui.clusters import status
-from tests.tui.pty_terminal import Terminal
 
 pytestmark = pytest.mark.system
 

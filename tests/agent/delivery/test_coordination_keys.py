@@ -8,9 +8,9 @@ import pytest
 from anchor.agent.delivery.rollout.fleet import read_hosts
 from anchor.agent.delivery.source import Source, read_input
 from anchor.conventions.jobs import Record
-from tests.agent.delivery.fleets import SERVER, Fleet
-from tests.cli.processes import run
-from tests.cluster.processes import running_cluster
+from tests.support.agent.fleets import SERVER, Fleet
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

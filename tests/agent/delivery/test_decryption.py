@@ -10,8 +10,8 @@ from anchor.agent.delivery.source import Input
 from anchor.agent.delivery.target import DeliveryError
 from anchor.cli.commands.configure import exec as exec_command
 from anchor.client.encryption import encrypt
-from tests.backup.locations.keys import new_identity
-from tests.cli.parse.support import plan
+from tests.support.backup.location_keys import new_identity
+from tests.support.cli.parse import plan
 
 
 def sync_renderer(identity, _monkeypatch):

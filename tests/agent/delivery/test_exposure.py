@@ -16,7 +16,7 @@ from anchor.agent.delivery.templates.template import Template
 from anchor.agent.runner.command import Command
 from anchor.client.encryption import encrypt
 from anchor.formats.writers import FORMATS
-from tests.backup.locations.keys import new_identity
+from tests.support.backup.location_keys import new_identity
 
 SECRET = b'"hunter2"'
 

@@ -14,14 +14,14 @@ import pytest
 
 from anchor.backup.segments import decode_segment, parse_segment_name
 from anchor.client.encryption import encrypt
-from tests.agent.delivery.fleets import Fleet
-from tests.backup.locations.keys import new_identity
-from tests.cli.processes import COMMAND, environment, run
-from tests.cluster.backups.support import await_archived
-from tests.cluster.processes import running_cluster
+from tests.support.agent.fleets import Fleet
+from tests.support.backup.location_keys import new_identity
+from tests.support.cli.processes import COMMAND, environment, run
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.cluster.backups import await_archived
+from tests.support.cluster.processes import running_cluster
 from tests.support.markers import MARKER, files_in, places_with_marker
 from tests.support.waiting import eventually
-from tests.tui.pty_terminal import Terminal
 
 pytestmark = pytest.mark.system
 

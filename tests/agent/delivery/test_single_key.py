@@ -11,10 +11,10 @@ import pytest
 from anchor.agent.delivery.single_key import SINGLE_KEY_SUFFIX
 from anchor.agent.delivery.source import Source
 from anchor.client import Client
-from tests.agent.delivery.syncing import running_sync
-from tests.cli.processes import COMMAND, environment, run
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.security.pki import create_pki
+from tests.support.agent.syncing import running_sync
+from tests.support.cli.processes import COMMAND, environment, run
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

@@ -8,10 +8,10 @@ import pytest
 
 from anchor.client import Client, NoLeader, aio
 from anchor.client.config import fallback
-from tests.agent.delivery.syncing import text_of, wait_for_text
-from tests.cli.processes import COMMAND, environment
-from tests.cluster import forking
-from tests.cluster.processes import running_cluster
+from tests.support.agent.syncing import text_of, wait_for_text
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cluster import forking
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -7,13 +7,20 @@ from uuid import uuid4
 import pytest
 
 from anchor.client import Client
-from tests.agent.discovery.programs import SERVER, Load, Proxy, new_address, running, server_pid
-from tests.cli.processes import run
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.relay import Relay
-from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import RESPONSE_SECONDS, ROOT, command, running_cluster
-from tests.security.pki import create_pki
+from tests.support.agent.discovery_programs import (
+    SERVER,
+    Load,
+    Proxy,
+    new_address,
+    running,
+    server_pid,
+)
+from tests.support.cli.processes import run
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.processes import RESPONSE_SECONDS, ROOT, command, running_cluster
+from tests.support.cluster.relay import Relay
+from tests.support.cluster.secure import new_token, running_secure_cluster
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 __all__ = ["client_kind", "pytest_generate_tests"]  # run a test with both clients

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from anchor.client import Client
-from tests.agent.discovery.programs import (
+from tests.support.agent.discovery_programs import (
     PAUSE_SECONDS,
     Load,
     Proxy,
@@ -17,10 +17,15 @@ from tests.agent.discovery.programs import (
     running,
     server_pid,
 )
-from tests.cluster.processes import RESPONSE_SECONDS, NodeProcess, running_cluster, wait_until_gone
+from tests.support.cluster.processes import (
+    RESPONSE_SECONDS,
+    NodeProcess,
+    running_cluster,
+    wait_until_gone,
+)
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.system, pytest.mark.long]
 
 KINDS = "nginx", "haproxy"
 TTL_SECONDS = 8

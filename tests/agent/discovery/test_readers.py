@@ -10,17 +10,24 @@ import pytest
 
 from anchor.cli.usage import manual
 from anchor.client import Client
-from tests.agent.discovery import page
-from tests.agent.discovery.programs import new_address, register_command, running, server_pid
-from tests.agent.discovery.readers import SRV, A, records, running_prometheus, scraped
-from tests.cli.processes import run
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
-from tests.etcd.clients.programs import go_scenario, read_line
+from tests.support.agent import discovery_page as page
+from tests.support.agent.discovery_programs import (
+    new_address,
+    register_command,
+    running,
+    server_pid,
+)
+from tests.support.agent.readers import SRV, A, records, running_prometheus, scraped
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.etcd.client_programs import go_scenario, read_line
 from tests.support.ports import free_ports
 from tests.support.programs.conda import require_package
 from tests.support.programs.proxies import is_listening
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")

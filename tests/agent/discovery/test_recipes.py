@@ -9,14 +9,16 @@ from contextlib import ExitStack
 import pytest
 
 from anchor.client import Client
-from tests.agent.discovery import page
-from tests.agent.discovery.programs import Proxy, new_address, running
-from tests.cli.processes import COMMAND, run
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.support.agent import discovery_page as page
+from tests.support.agent.discovery_programs import Proxy, new_address, running
+from tests.support.cli.processes import COMMAND, run
+from tests.support.cluster.processes import RESPONSE_SECONDS, running_cluster
 from tests.support.ports import free_ports
 from tests.support.programs.debian import require_packages
 from tests.support.programs.proxies import nginx_program, running_nginx
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
 
 MARIADB = (
     "mariadb-server-core", "mariadb-client-core", "mariadb-client", "liburing2", "libnuma1",

@@ -9,10 +9,17 @@ from contextlib import ExitStack
 import pytest
 
 from anchor.client import Client
-from tests.agent.discovery import page
-from tests.agent.discovery.programs import SERVER, Load, Proxy, new_address, running, server_pid
-from tests.cli.processes import COMMAND, run
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.support.agent import discovery_page as page
+from tests.support.agent.discovery_programs import (
+    SERVER,
+    Load,
+    Proxy,
+    new_address,
+    running,
+    server_pid,
+)
+from tests.support.cli.processes import COMMAND, run
+from tests.support.cluster.processes import RESPONSE_SECONDS, running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.system, pytest.mark.long]

@@ -12,8 +12,8 @@ from anchor.client.discovery import manager, plan
 from anchor.client.http.connections import Request
 from anchor.conventions.instance_states import StateRecord, parse_record, state_keys
 from anchor.conventions.instances import format_time, new_instance
-from tests.cli.in_process import anchor, app, client, endpoint
-from tests.cli.processes import run
+from tests.support.cli.in_process import anchor, app, client, endpoint
+from tests.support.cli.processes import run
 from tests.support.waiting import READY_SECONDS, eventually
 
 __all__ = ["anchor", "app", "client", "endpoint"]

@@ -17,7 +17,7 @@ from anchor.agent.runner.command import Command
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
 from anchor.conventions.instances import new_instance
-from tests.cluster.processes import wait_until_gone
+from tests.support.cluster.processes import wait_until_gone
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 

@@ -19,10 +19,10 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client
-from tests.cli.process.namespaces import NAMESPACE, require_namespaces
-from tests.cli.processes import COMMAND, environment, run
-from tests.cluster import forking
-from tests.cluster.processes import children_of, is_running, running_cluster
+from tests.support.cli.namespaces import NAMESPACE, require_namespaces
+from tests.support.cli.processes import COMMAND, environment, run
+from tests.support.cluster import forking
+from tests.support.cluster.processes import children_of, is_running, running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -17,10 +17,10 @@ import pytest
 
 from anchor.agent.delivery.rollout.fleet import read_attempts
 from anchor.conventions.rollouts import WILLS
-from tests.agent.delivery.fleets import DRAINING, Fleet
-from tests.cli.processes import environment
-from tests.cluster import forking
-from tests.cluster.processes import command, running_cluster
+from tests.support.agent.fleets import DRAINING, Fleet
+from tests.support.cli.processes import environment
+from tests.support.cluster import forking
+from tests.support.cluster.processes import command, running_cluster
 from tests.support.programs import debian
 from tests.support.waiting import eventually
 

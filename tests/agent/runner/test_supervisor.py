@@ -13,9 +13,9 @@ from typing import NamedTuple
 import pytest
 
 from anchor.client import Client
-from tests.cli.process.namespaces import NAMESPACE, require_namespaces
-from tests.cli.processes import COMMAND, environment, read_until
-from tests.cluster.processes import children_of, is_running, running_cluster
+from tests.support.cli.namespaces import NAMESPACE, require_namespaces
+from tests.support.cli.processes import COMMAND, environment, read_until
+from tests.support.cluster.processes import children_of, is_running, running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import pytest
 
-from tests.api.admin.support import open_backups
-from tests.api.served_store import CHUNK_BYTES
-from tests.api.serving import Client, Server, serving
+from tests.support.api.admin import open_backups
+from tests.support.api.served_store import CHUNK_BYTES
+from tests.support.api.serving import Client, Server, serving
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -7,8 +7,8 @@ from anchor.conventions.rollouts import Attempt, digest_of, encode
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.kv.instance_keys import keys_of
+from tests.support.api.instance_keys import keys_of
+from tests.support.api.secured_app import SecuredApp
 
 BAD = {"shop/": digest_of({b"v": b"bad"})}
 FAILURE = encode(Attempt("1", "web1", 2, BAD, ["shop/"], error="it exited"))

@@ -20,8 +20,8 @@ from anchor.api.net.subscribers import Subscriber, Subscribers
 from anchor.node.events import Events
 from anchor.node.node import Node
 from anchor.security.permissions import ALL_PERMISSIONS
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 
 @pytest.fixture

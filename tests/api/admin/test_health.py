@@ -9,8 +9,8 @@ from anchor.api.app import create_app
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import RequestTimeout
 from anchor.settings import VERSION
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 
 @pytest.fixture

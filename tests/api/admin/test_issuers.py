@@ -14,10 +14,10 @@ import pytest
 
 from anchor import security
 from anchor.event_loop.yielding import import_in_thread
-from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, USERS, SecuredApp
-from tests.security.issuer_server import DISCOVERY, KEYS, respond, running_issuer
-from tests.security.issuers import FakeIssuer
+from tests.support.api.secured_app import AFTER_AUTH_ENABLE, USERS, SecuredApp
 from tests.support.ports import free_ports
+from tests.support.security.issuer_server import DISCOVERY, KEYS, respond, running_issuer
+from tests.support.security.issuers import FakeIssuer
 
 CORP = FakeIssuer()
 (KEY,) = CORP.key_set["keys"]

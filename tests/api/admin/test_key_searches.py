@@ -10,7 +10,7 @@ from anchor.diagnostics import failed_rollouts
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range
-from tests.api.auth.secured_app import SecuredApp
+from tests.support.api.secured_app import SecuredApp
 
 BAD, GOOD = ({"shop/": digest_of({b"v": value})} for value in (b"bad", b"good"))
 FAILURE = encode(Attempt("1", "web1", 2, BAD, ["shop/"], error="it exited")).encode()

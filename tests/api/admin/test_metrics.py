@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from tests.api.admin.support import GET, scrape
-from tests.api.serving import Client, Server
+from tests.support.api.admin import GET, scrape
+from tests.support.api.serving import Client, Server
 from tests.support.programs.prometheus import promtool
 from tests.support.waiting import eventually
 

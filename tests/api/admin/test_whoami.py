@@ -8,9 +8,9 @@ from anchor.api.app import create_app
 from anchor.security.access_policy import Policy
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import ROLE, USER, User, encode_role
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.users import as_plain_node
-from tests.security.issuers import FakeIssuer
+from tests.support.api.secured_app import SecuredApp
+from tests.support.api.users import as_plain_node
+from tests.support.security.issuers import FakeIssuer
 
 EVERYTHING = {"read": [{"prefix": ""}], "write": [{"prefix": ""}]}
 EVERYTHING |= {"state": True, "compact": True, "admin": True}

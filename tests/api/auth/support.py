@@ -8,8 +8,8 @@ from anchor.api.kv.single_key import METHODS
 
 if TYPE_CHECKING:
     from anchor.api.router import RawRouter
-    from tests.api.auth.secured_app import SecuredApp
-    from tests.api.serving import Client
+    from tests.support.api.secured_app import SecuredApp
+    from tests.support.api.serving import Client
 
 
 def status_as(

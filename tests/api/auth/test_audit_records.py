@@ -21,7 +21,7 @@ from anchor.security.access_policy import (
 )
 from anchor.security.permissions import Permissions
 from anchor.security.users import Token, hash_token, token_id, token_record_name
-from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, SecuredApp
+from tests.support.api.secured_app import AFTER_AUTH_ENABLE, SecuredApp
 
 ADMIN_ID = token_id(hash_token(b"admin"))
 

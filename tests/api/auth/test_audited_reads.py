@@ -20,10 +20,10 @@ from anchor.fsm import encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.requests.request import Read
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
-from tests.api.auth.secured_app import TABLE, SecuredApp
 from tests.api.auth.support import router_of, routes
-from tests.etcd.grpc.in_process import grpc_client
-from tests.etcd.services.support import put, update
+from tests.support.api.secured_app import TABLE, SecuredApp
+from tests.support.etcd.grpc.in_process import grpc_client
+from tests.support.etcd.services import put, update
 
 AUDITED = b"app/", b"services/"
 SECRET = b"hunter2"

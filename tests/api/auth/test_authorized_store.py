@@ -37,8 +37,8 @@ from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.identities import CertificateUser
 from anchor.security.permissions import NO_PERMISSIONS, Permissions, single_key_range
 from anchor.security.users import AUTH_ENABLED
-from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, USERS, SecuredApp
-from tests.api.stores import NodeStore
+from tests.support.api.secured_app import AFTER_AUTH_ENABLE, IN_BOTH_MODES, USERS, SecuredApp
+from tests.support.api.stores import NodeStore
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
 KEY_RANGE = PREFIX, b"app0"

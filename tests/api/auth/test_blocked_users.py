@@ -9,8 +9,8 @@ from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.security.access_policy import current_caller
 from anchor.security.users import BLOCKED, IDENTITY, USER, User, removal_records
-from tests.api.auth.secured_app import USERS, SecuredApp
-from tests.security.issuers import FakeIssuer
+from tests.support.api.secured_app import USERS, SecuredApp
+from tests.support.security.issuers import FakeIssuer
 
 CORP = FakeIssuer()
 ANN = "/users/corp:ann"

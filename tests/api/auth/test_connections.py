@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.api.auth.support import status_as
-from tests.api.serving import Client, Server, serving
+from tests.support.api.serving import Client, Server, serving
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -9,9 +9,9 @@ from anchor.replica.errors import UpgradeInProgress
 from anchor.security.issuers import Issuer, key_ids
 from anchor.security.jwts import usable_keys
 from anchor.security.users import FETCHED_KEYS, ISSUER, encode_issuer, encode_keys
-from tests.api.auth.secured_app import USERS, SecuredApp
-from tests.security.issuers import FakeIssuer
+from tests.support.api.secured_app import USERS, SecuredApp
 from tests.support.clock import Clock
+from tests.support.security.issuers import FakeIssuer
 from tests.support.waiting import run_until
 
 OLD, NEW, NEWER = (FakeIssuer(key_id=each) for each in ("old", "new", "newer"))

@@ -13,8 +13,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.security import access_policy
 from anchor.security.permissions import Permissions
-from tests.api.auth.secured_app import USERS, SecuredApp
-from tests.security.issuers import FakeIssuer
+from tests.support.api.secured_app import USERS, SecuredApp
+from tests.support.security.issuers import FakeIssuer
 
 CORP = FakeIssuer()
 

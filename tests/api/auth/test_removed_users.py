@@ -12,7 +12,7 @@ from anchor.replica.errors import Unauthenticated
 from anchor.security.identities import CertificateUser, Identities
 from anchor.security.users import REMOVED
 from anchor.settings import IdentityRules
-from tests.api.auth.secured_app import SecuredApp
+from tests.support.api.secured_app import SecuredApp
 
 NOON_MS = 12 * 3_600_000
 REMOVED_MS = NOON_MS + 500

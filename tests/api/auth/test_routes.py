@@ -34,7 +34,8 @@ from anchor.security.access_policy import (
 )
 from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range
 from anchor.security.users import OPEN, hash_token, token_record_name
-from tests.api.auth.secured_app import (
+from tests.api.auth.support import router_of, routes
+from tests.support.api.secured_app import (
     EVERYBODY,
     IN_BOTH_MODES,
     NDJSON_HEADERS,
@@ -43,8 +44,7 @@ from tests.api.auth.secured_app import (
     SecuredApp,
     denial_status,
 )
-from tests.api.auth.support import router_of, routes
-from tests.api.stores import NodeStore
+from tests.support.api.stores import NodeStore
 
 
 @pytest.fixture(**IN_BOTH_MODES)

@@ -11,9 +11,9 @@ from anchor.event_loop.request_trace import client_address
 from anchor.node.inspection import Report
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.users import AUTH_ENABLED, Token, hash_token, token_id, token_record_name
-from tests.api.auth.secured_app import AFTER_AUTH_ENABLE, SecuredApp
-from tests.etcd.grpc.in_process import grpc_client
-from tests.etcd.grpc.raw_client import DATA, frame
+from tests.support.api.secured_app import AFTER_AUTH_ENABLE, SecuredApp
+from tests.support.etcd.grpc.in_process import grpc_client
+from tests.support.etcd.grpc.raw_client import DATA, frame
 from tests.support.waiting import run_until
 
 NOW = 2_000_000_000

@@ -29,7 +29,7 @@ from anchor.api.server.application import options
 from anchor.conventions.bounded_cache import BoundedCache
 from anchor.security.auth_header import parse_authorization
 from anchor.settings import decode_message
-from tests.api.http.samples import FIELDS, IN_SESSION, LINES, SESSION
+from tests.support.api.http_samples import FIELDS, IN_SESSION, LINES, SESSION
 from tests.support.plugins.seeds import SEED
 from tests.support.scale import scaled
 

@@ -8,11 +8,11 @@ from falcon.testing import TestClient
 from anchor.api.app import create_app
 from anchor.api.http.origin_policy import OriginPolicy
 from anchor.node.node import Node
-from tests.api.http.samples import ADDRESS, LOCAL, PLAIN_HTTP, TYPED
 from tests.api.problems import problem
-from tests.api.serving import Client, Server
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.http_samples import ADDRESS, LOCAL, PLAIN_HTTP, TYPED
+from tests.support.api.serving import Client, Server
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 EVIL, TOOLS = "https://evil.example", "https://tools.example"
 

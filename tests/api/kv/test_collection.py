@@ -16,8 +16,8 @@ from anchor.api.limits import Limits
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader
 from tests.api.problems import problem
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ from anchor.api.app import create_app
 from anchor.etcd import etcd_pb2 as pb
 from anchor.fsm import encode_put
 from anchor.fsm.queries import HistorySource
-from tests.api.stores import running_store
-from tests.api.users import as_plain_node, plain_service
+from tests.support.api.stores import running_store
+from tests.support.api.users import as_plain_node, plain_service
 
 OLD = pb.RangeRequest(key=b"busy", revision=2)
 GET, PUT = pb.RequestOp(request_range=OLD), pb.RequestOp(request_put=pb.PutRequest(key=b"other"))

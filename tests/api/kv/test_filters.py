@@ -11,8 +11,8 @@ import pytest
 from anchor.node.reads import listing
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.stores import NodeStore
+from tests.support.api.secured_app import SecuredApp
+from tests.support.api.stores import NodeStore
 
 KEYS = ["a/1", "a/2", "a/secret/1", "b/Key", "b/x/1", "b/x/2", "c/1", "d/key", "d/keys"]
 

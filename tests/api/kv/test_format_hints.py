@@ -10,8 +10,8 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 pytestmark = pytest.mark.usefixtures("shared_node")
 

@@ -13,7 +13,7 @@ from anchor.conventions.jobs import Outcome, Progress, Record
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range
-from tests.api.auth.secured_app import SecuredApp
+from tests.support.api.secured_app import SecuredApp
 
 NOW_MS = 1000 * int(time.time())
 FAILURE = Outcome("web1", NOW_MS, NOW_MS, 3, "exited with 3")

@@ -13,8 +13,8 @@ from anchor.fsm.locks import MAX_VALUE_BYTES
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NoLeader
 from tests.api.kv.support import open_session, put
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 
 @pytest.fixture

@@ -16,10 +16,10 @@ from anchor.api.kv.queries import LongPoll
 from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping
-from tests.api.server.both_parsers import fast_request
-from tests.api.serving import Server
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.both_parsers import fast_request
+from tests.support.api.serving import Server
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 
 
 @pytest.fixture

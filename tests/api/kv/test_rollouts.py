@@ -1,6 +1,6 @@
 """The permissions and bounds of ``GET /rollouts``.
 
-``tests/agent/delivery/test_rollout_reports.py`` compares its content with the subcommand's.
+``tests/cli/commands/configure/test_rollout.py`` compares its content with the subcommand's.
 """
 
 import pytest
@@ -10,7 +10,7 @@ from anchor.diagnostics import local_rollouts, rollout_reports
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range
-from tests.api.auth.secured_app import SecuredApp
+from tests.support.api.secured_app import SecuredApp
 
 
 @pytest.fixture

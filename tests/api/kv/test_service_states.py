@@ -10,8 +10,8 @@ from anchor.conventions.instance_states import STATES
 from anchor.fsm import encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.kv.instance_keys import keys_of
+from tests.support.api.instance_keys import keys_of
+from tests.support.api.secured_app import SecuredApp
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from anchor.node.reads import context
 from anchor.replica.errors import NodeError, NoLeader, RequestTimeout
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range, single_key_range
-from tests.api.auth.secured_app import SecuredApp
+from tests.support.api.secured_app import SecuredApp
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from anchor.api.kv.syntax import MAX_CHECKED_BYTES, MAX_REQUESTS
 from anchor.formats.syntax.checker import Review
 from anchor.security.access_policy import NO_CALLER, current_caller
-from tests.api.auth.secured_app import SecuredApp
+from tests.support.api.secured_app import SecuredApp
 
 
 @pytest.fixture

@@ -27,10 +27,10 @@ from anchor.fsm import KEY_PREFIX, encode_put
 from anchor.node.watch import unsynced
 from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
-from tests.api.server.both_parsers import fast_request
-from tests.api.serving import Client, Server, serving
-from tests.api.stores import NodeStore
-from tests.api.users import as_plain_node
+from tests.support.api.both_parsers import fast_request
+from tests.support.api.serving import Client, Server, serving
+from tests.support.api.stores import NodeStore
+from tests.support.api.users import as_plain_node
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

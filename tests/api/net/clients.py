@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from pathlib import Path
 
-from tests.api.serving import Client, Server
+from tests.support.api.serving import Client, Server
 
 
 def get(key: str = "k", *lines: str) -> bytes:

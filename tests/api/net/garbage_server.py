@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from tests.api import serving
+from tests.support.api import serving
 from tests.support.garbage import count_garbage
 
 _start_node = serving._start_node

@@ -12,7 +12,7 @@ from anchor.admission.control import AdmissionControl
 from anchor.api.net import listener
 from anchor.api.net.listener import SETUPS_PER_ITERATION, ClientListener
 from anchor.api.net.peer_state import HALF_CLOSE_SECONDS
-from tests.platforms.linux import needs_linux
+from tests.support.linux import needs_linux
 
 
 class Port:

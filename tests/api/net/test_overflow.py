@@ -9,10 +9,10 @@ import pytest
 
 from anchor.api.limits import Limits
 from anchor.api.server import application
-from tests.api.serving import serving
-from tests.etcd.grpc.http2_client import Http2Client
-from tests.etcd.grpc.raw_client import RANGE, message
-from tests.security.pki import create_pki
+from tests.support.api.serving import serving
+from tests.support.etcd.grpc.http2_client import Http2Client
+from tests.support.etcd.grpc.raw_client import RANGE, message
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

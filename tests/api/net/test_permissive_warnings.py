@@ -6,8 +6,8 @@ import pytest
 
 from anchor.api.net.permissive_warnings import REPEAT_SECONDS, PermissiveModeWarner
 from anchor.security.access_policy import NO_CALLER, Policy, current_caller
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.stores import NodeStore
+from tests.support.api.secured_app import SecuredApp
+from tests.support.api.stores import NodeStore
 
 
 def test_each_address_is_logged_once_per_interval(caplog: pytest.LogCaptureFixture) -> None:

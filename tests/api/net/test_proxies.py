@@ -9,9 +9,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.api.admin.support import open_backups
 from tests.api.net.clients import get, put, request
-from tests.api.serving import Client, Server, serving
+from tests.support.api.admin import open_backups
+from tests.support.api.serving import Client, Server, serving
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -10,7 +10,7 @@ import json
 import pytest
 
 from tests.api.net.clients import get, put, request
-from tests.api.serving import Server, serving
+from tests.support.api.serving import Server, serving
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.api.serving import START_SECONDS, serving
+from tests.support.api.serving import START_SECONDS, serving
 
 pytestmark = pytest.mark.system
 

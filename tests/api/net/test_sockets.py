@@ -10,9 +10,9 @@ import time
 import pytest
 
 from anchor.settings import MAX_VALUE_BYTES
-from tests.api.admin.support import scrape
 from tests.api.net.clients import get, put, request
-from tests.api.serving import Client, Server, serving
+from tests.support.api.admin import scrape
+from tests.support.api.serving import Client, Server, serving
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
 

@@ -17,9 +17,9 @@ import pytest
 
 from anchor.api.net.subscribers import DISCONNECT_POLL_SECONDS
 from tests.api.net.clients import client_context, connect
-from tests.api.serving import Server, serving, shut_down_writing
-from tests.security.pki import create_pki
+from tests.support.api.serving import Server, serving, shut_down_writing
 from tests.support.programs.debian import require_packages
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

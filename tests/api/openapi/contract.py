@@ -7,8 +7,8 @@ from functools import cache
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from tests.api.stores import running_store
-from tests.api.users import as_plain_node
+from tests.support.api.stores import running_store
+from tests.support.api.users import as_plain_node
 
 
 @cache

@@ -11,7 +11,7 @@ import schemathesis
 from schemathesis.engine import events, from_schema
 
 from tests.api.openapi.confinement import confined_to
-from tests.cluster.processes import RESPONSE_SECONDS
+from tests.support.cluster.processes import RESPONSE_SECONDS
 from tests.support.plugins.seeds import SEED
 
 NDJSON = "application/x-ndjson"

@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from tests.api.auth.secured_app import SecuredApp
 from tests.api.auth.support import routes
 from tests.api.openapi.contract import operations, served_document, validate
+from tests.support.api.secured_app import SecuredApp
 
 NOT_NATIVE = re.compile(r"/(v2|v3|v3beta|ui)(/.*)?")  # etcd's APIs and the console's files
 HINT = "describe it in anchor/api/openapi"

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from anchor.cli.usage import manual
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.processes import running_cluster
 from tests.support.programs import conda, debian, golang, pypi
 
 pytestmark = [pytest.mark.system, pytest.mark.extended, pytest.mark.long]

@@ -15,12 +15,12 @@ import pytest
 
 from tests.api.openapi.contract import validate
 from tests.api.openapi.variants import VARIANTS, variant
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.support.cluster.secure import running_secure_cluster
 from tests.support.scale import scaled
+from tests.support.security.pki import create_pki
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.extended
 
 JSON, NDJSON = "application/json", "application/x-ndjson"
 FLAGS = ("--slow-threshold=1ms",)

@@ -6,8 +6,8 @@ import pytest
 
 from anchor.api.server.admission import request_length
 from tests.api.net.clients import get, put, request
-from tests.api.serving import SLEEPS, serving
-from tests.etcd.grpc.raw_client import (
+from tests.support.api.serving import SLEEPS, serving
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,

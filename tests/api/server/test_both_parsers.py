@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.api.server.both_parsers import (
+from tests.support.api.both_parsers import (
     REWRITES,
     SAME_ON_BOTH,
     Rewrite,
@@ -21,7 +21,7 @@ from tests.api.server.both_parsers import (
     with_absolute_target,
     with_te,
 )
-from tests.api.serving import Client, Response, Server
+from tests.support.api.serving import Client, Response, Server
 from tests.support.scale import scaled
 
 pytestmark = pytest.mark.system

@@ -6,7 +6,7 @@ import pytest
 
 from tests.api.auth.support import status_as
 from tests.api.net.clients import get, put, request
-from tests.api.serving import SLEEPS, Client, serving
+from tests.support.api.serving import SLEEPS, Client, serving
 
 pytestmark = pytest.mark.system
 

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from anchor.api.server.application import temporary_directory
-from tests.api.serving import SLEEPS, Response, Server, UnforkedServer, serving
-from tests.cluster.processes import wait_until_gone
+from tests.support.api.serving import SLEEPS, Response, Server, UnforkedServer, serving
+from tests.support.cluster.processes import wait_until_gone
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
 

@@ -23,8 +23,8 @@ from anchor.node.events import Events
 from anchor.node.snapshots.snapshots import SnapshotManager, Thresholds
 from anchor.raft import Entry, EntryKind
 from anchor.system.child_process import WorkerError
-from tests.fsm.entries import payload, put
-from tests.storage.builders import configuration, opened
+from tests.support.fsm.entries import payload, put
+from tests.support.storage.builders import configuration, opened
 
 CLUSTER = "c0ffee00" * 4
 STEP_SECONDS = 0.2

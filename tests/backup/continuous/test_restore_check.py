@@ -13,8 +13,8 @@ from anchor.backup.locations import LocationError, Problem
 from anchor.backup.replay import Archive
 from anchor.backup.replay.verify import verify
 from anchor.backup.segment_writer import ArchiveWriter
-from tests.backup.locations.keys import new_identity
-from tests.backup.replay.archives import Archived, alter
+from tests.support.backup.location_keys import new_identity
+from tests.support.backup.replay_archives import Archived, alter
 
 MODES = "restore", "encrypted", "no space"
 

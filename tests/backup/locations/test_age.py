@@ -11,7 +11,7 @@ import pytest
 
 from anchor.backup.locations import age
 from anchor.cli.options import value_types
-from tests.backup.locations.keys import age_program, new_identity
+from tests.support.backup.location_keys import age_program, new_identity
 
 CONTENT = random.Random(1).randbytes(200_000)
 

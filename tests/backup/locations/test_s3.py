@@ -14,8 +14,8 @@ from anchor.backup.locations import LocationError, Problem, open_location, s3_er
 from anchor.backup.scheduled.listing import list_objects
 from anchor.security.certificates import CertificateAuthority
 from anchor.security.s3_config import S3Config
+from tests.support.programs.http_server import serving
 from tests.support.programs.seaweedfs import READER, WRITER, use_environment
-from tests.witness.stores.http_server import serving
 
 
 def failure(address, operation="create"):

@@ -4,7 +4,7 @@ import tempfile
 
 import pytest
 
-from tests.backup.replay.archives import Archived
+from tests.support.backup.replay_archives import Archived
 
 
 @pytest.fixture(autouse=True)

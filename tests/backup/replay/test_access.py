@@ -8,9 +8,9 @@ from anchor.backup.replay.access_choice import CHOSEN_FOR, chosen_for
 from anchor.backup.timelines import Marker, list_extents, marker_name
 from anchor.fsm import SetAccess, Write
 from anchor.security.users import Accounts, encode_keys, removal_records
-from tests.backup.locations.keys import new_identity
-from tests.backup.replay.archives import Archived, alter
-from tests.security.issuers import FakeIssuer
+from tests.support.backup.location_keys import new_identity
+from tests.support.backup.replay_archives import Archived, alter
+from tests.support.security.issuers import FakeIssuer
 
 ANY = b"{}"
 

@@ -10,8 +10,8 @@ from anchor.backup.locations import age
 from anchor.backup.replay import LATEST, Archive, ArchiveError, Target, restore_archive, state_at
 from anchor.backup.replay.verify import verify
 from anchor.backup.segments import decode_segment, encode_segment, parse_segment_name
-from tests.backup.locations.keys import new_identity
-from tests.backup.replay.archives import MEMBER, Archived, alter, at, value_at
+from tests.support.backup.location_keys import new_identity
+from tests.support.backup.replay_archives import MEMBER, Archived, alter, at, value_at
 
 
 def rewrite(file, change):

@@ -5,7 +5,7 @@ import pytest
 from anchor.backup.replay import LATEST, Archive, ArchiveError, Target
 from anchor.backup.replay.history import read_log
 from anchor.fsm import BumpRevision, Compact, Write
-from tests.backup.replay.archives import at
+from tests.support.backup.replay_archives import at
 
 
 def log(old, since=None, until=LATEST):

@@ -10,8 +10,8 @@ from anchor.backup.timelines import Marker, marker_name
 from anchor.fsm import BumpRevision, Write
 from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.fsm.mvcc.revision_times import RevisionTimes
-from tests.backup.replay.archives import Archived, alter, at, value_at
-from tests.fsm.random_log import KEYS, START_SECONDS, backup_records
+from tests.support.backup.replay_archives import Archived, alter, at, value_at
+from tests.support.fsm.random_log import KEYS, START_SECONDS, backup_records
 from tests.support.scale import scaled
 
 

@@ -7,7 +7,7 @@ import pytest
 from anchor.backup.locations import LocationError, Problem
 from anchor.backup.replay import Archive, state_at
 from anchor.backup.replay.downloads import MAX_OBJECT_BYTES, ReadAhead
-from tests.backup.replay.archives import at
+from tests.support.backup.replay_archives import at
 
 
 class Remote:

@@ -12,8 +12,8 @@ from anchor.fsm.apply.access import read_access_version
 from anchor.fsm.encoding.records import ACCESS_VERSION_KEY
 from anchor.storage.directory import DataDirectory
 from anchor.storage.errors import ForeignDirectoryError
-from tests.backup.replay.archives import MEMBER, Archived
-from tests.fsm.random_log import backup_records
+from tests.support.backup.replay_archives import MEMBER, Archived
+from tests.support.fsm.random_log import backup_records
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from anchor.backup.scheduled.assignment import TAKEOVER_SECONDS, BackupAssignment
 from anchor.backup.scheduled.listing import BackupFile, BackupListing
 from anchor.node.monitoring.health import Check, is_up_to_date
-from tests.storage.builders import configuration
+from tests.support.storage.builders import configuration
 
 INTERVAL, NOW = 21_600.0, 1e9
 

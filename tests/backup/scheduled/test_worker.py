@@ -16,8 +16,8 @@ from anchor.backup.locations import open_location
 from anchor.backup.scheduled import verified_write
 from anchor.backup.scheduled.task import ProgressReporter, Task
 from anchor.backup.scheduled.worker import run_task
-from tests.storage.builders import opened
-from tests.storage.snapshots.support import grow
+from tests.support.storage.builders import opened
+from tests.support.storage.snapshots import grow
 from tests.support.syncs import SyncRecorder
 
 NAME, MARKER = "new.backup", ".new.backup.then"

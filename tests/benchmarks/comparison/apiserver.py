@@ -14,8 +14,8 @@ from tests.benchmarks.comparison.client import LoadError
 from tests.benchmarks.comparison.clusters import Cluster, running
 from tests.benchmarks.comparison.results import Row, Samples
 from tests.benchmarks.comparison.runs import Plan, alternating, hooked
-from tests.etcd.control_plane.components import APISERVER, ControlPlane
-from tests.etcd.control_plane.kubeadm import create_certificates, program
+from tests.support.etcd.components import APISERVER, ControlPlane
+from tests.support.etcd.kubeadm import create_certificates, program
 
 CLIENTS = (1, 16)
 DATA_BYTES = 2048

@@ -29,10 +29,10 @@ from tests.benchmarks.comparison.delay import Delay
 from tests.benchmarks.comparison.disks import Disk, emulated_disk
 from tests.benchmarks.comparison.results import ETCD, OURS
 from tests.benchmarks.harness.stores import ETCD_FLAGS
-from tests.cluster import processes
-from tests.cluster.processes import ServerProcess, children_of, wait_until_gone
-from tests.etcd.servers import EtcdCluster
-from tests.kubernetes.network import NAMESPACES, Network
+from tests.support.cluster import processes
+from tests.support.cluster.processes import ServerProcess, children_of, wait_until_gone
+from tests.support.etcd.servers import EtcdCluster
+from tests.support.kubernetes.network import NAMESPACES, Network
 from tests.support.programs.debian import unpack_packages
 from tests.support.waiting import eventually
 

@@ -25,7 +25,7 @@ from itertools import permutations
 from pathlib import Path
 from statistics import median
 
-from tests.kubernetes.network import BRIDGE, NAMESPACES, NODE_ADDRESS
+from tests.support.kubernetes.network import BRIDGE, NAMESPACES, NODE_ADDRESS
 
 _TUNSETIFF, _TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 _CLOSED_PORT = 9

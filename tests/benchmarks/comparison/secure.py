@@ -18,7 +18,7 @@ from typing import Any
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE, NODE_FILES
 from tests.benchmarks.comparison.client import Login
 from tests.benchmarks.comparison.clusters import CLIENT_PORT, Anchor, Etcd, Member, Store
-from tests.cluster.processes import ServerProcess, command
+from tests.support.cluster.processes import ServerProcess, command
 from tests.support.waiting import eventually
 
 USER = "application"

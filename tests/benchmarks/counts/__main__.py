@@ -20,8 +20,8 @@ from tests.benchmarks.comparison.client import LoadError
 from tests.benchmarks.comparison.clusters import Anchor
 from tests.benchmarks.comparison.workloads import ROWS, Workload
 from tests.benchmarks.counts.measuring import UNITS, Counts, count
-from tests.released.versions import NoHistoryError, sources_of
 from tests.support.programs.debian import NotFoundError
+from tests.support.released.versions import NoHistoryError, sources_of
 
 # The other rows have clients in the background, which follow the real clock.
 NAMES = [name for name, row in ROWS.items() if not row.changes and row.kind != "mixed"]

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from tests.benchmarks.counts.member import sitecustomize
-from tests.cluster.processes import RESPONSE_SECONDS
-from tests.cluster.shims import compile_shim
+from tests.support.cluster.processes import RESPONSE_SECONDS
+from tests.support.cluster.shims import compile_shim
 
 SHIM_SYSTEM_CALLS = "ppoll", "preadv2", "pwritev2"
 _POLL_SECONDS = 0.0001

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.benchmarks.harness.wrk import LoadResult, cpu_seconds, run_wrk
-from tests.cluster.processes import children_of
+from tests.support.cluster.processes import children_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -14,10 +14,10 @@ from pathlib import Path
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from tests.benchmarks.harness.cases import KEYS, SMALL_BYTES
-from tests.cluster.processes import Cluster
-from tests.etcd.servers import EtcdCluster
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import Cluster
+from tests.support.etcd.servers import EtcdCluster
 from tests.support.programs.debian import NotFoundError, unpack_packages
+from tests.support.security.pki import create_pki
 
 VALUE = "v" * SMALL_BYTES
 # Without the log level, etcd logs every slow request.

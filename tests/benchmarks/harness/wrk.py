@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.cluster.processes import children_of
+from tests.support.cluster.processes import children_of
 from tests.support.programs.debian import unpack_packages
 
 _UNITS = {"us": 1e-3, "ms": 1.0, "s": 1e3}

@@ -20,8 +20,8 @@ from tests.benchmarks.comparison.clusters import Anchor, Etcd, cpu_seconds, runn
 from tests.benchmarks.comparison.secure import SecureAnchor
 from tests.benchmarks.discovery import registered
 from tests.benchmarks.overload.__main__ import CLIENT_CORE, MEMBER_CORE
-from tests.released.versions import sources_of
 from tests.support.programs.golang import build_program
+from tests.support.released.versions import sources_of
 from tests.support.waiting import eventually
 
 STARTS_PER_SECOND = 300  # at most

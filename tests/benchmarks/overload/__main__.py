@@ -16,9 +16,9 @@ from tests.benchmarks.comparison.clusters import Anchor, Etcd, running
 from tests.benchmarks.comparison.results import ETCD, Row, number
 from tests.benchmarks.publishing import saved
 from tests.benchmarks.publishing.overload import PLOTTED_API, TABULATED_LOAD
-from tests.kubernetes.network import BRIDGE
-from tests.released.versions import sources_of
+from tests.support.kubernetes.network import BRIDGE
 from tests.support.programs.golang import build_program
+from tests.support.released.versions import sources_of
 
 APIS = {"grpc": "gRPC", "json": "JSON", "http": "HTTP"}
 KINDS = {"put": "Puts", "txn": "Transactions", "range": "Ranges"}

@@ -12,8 +12,8 @@ from anchor.settings import VERSION
 from tests.benchmarks.comparison.results import Row
 from tests.benchmarks.comparison.workloads import ROWS
 from tests.benchmarks.publishing.machine import describe
-from tests.cluster.processes import ROOT
-from tests.released.versions import RELEASED
+from tests.support.cluster.processes import ROOT
+from tests.support.released.versions import RELEASED
 
 DIRECTORY = Path(__file__).parent.parent / "results"
 _CODE = "--", "anchor", ":!anchor/manual"

@@ -9,9 +9,9 @@ import pytest
 
 from anchor.client.encryption import encrypt
 from anchor.fsm import Lifetime, Write
-from tests.backup.locations.keys import new_identity
-from tests.backup.replay.archives import Archived, alter
-from tests.cli.processes import COMMAND, environment, run
+from tests.support.backup.location_keys import new_identity
+from tests.support.backup.replay_archives import Archived, alter
+from tests.support.cli.processes import COMMAND, environment, run
 
 pytestmark = pytest.mark.system
 

@@ -20,9 +20,9 @@ from anchor.security.tls_marker import requires_tls
 from anchor.security.users import Accounts, Token, User, removal_records
 from anchor.storage.directory import DataDirectory
 from anchor.storage.errors import StorageError
-from tests.backup.locations.keys import new_identity
-from tests.backup.replay.archives import Archived
-from tests.security.issuers import FakeIssuer
+from tests.support.backup.location_keys import new_identity
+from tests.support.backup.replay_archives import Archived
+from tests.support.security.issuers import FakeIssuer
 
 ADMIN = User(Permissions(administers=True)).encode()
 FIRST_TLS_START = {"user_admin": ADMIN, "entered_ad": b"{}", "token_ad": Token("admin").encode()}

@@ -11,7 +11,7 @@ from anchor.backup.locations import age
 from anchor.cli.archive import unpacking
 from anchor.cli.archive.backup_file import open_backup
 from anchor.storage import StorageError
-from tests.backup.locations.keys import new_identity
+from tests.support.backup.location_keys import new_identity
 
 CONTENT = MAGIC + bytes(3 << 20)
 

@@ -14,8 +14,8 @@ from anchor.fsm import StateMachine
 from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range, single_key_range
 from anchor.security.users import NO_PASSWORD, Token, User, encode_role
 from anchor.storage.directory import DataDirectory
-from tests.backup.replay.archives import Archived
-from tests.security.issuers import FakeIssuer
+from tests.support.backup.replay_archives import Archived
+from tests.support.security.issuers import FakeIssuer
 
 ADMIN = User(Permissions(administers=True)).encode()
 

@@ -22,8 +22,8 @@ from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.terminal import errors
 from anchor.cli.terminal.output import table
 from anchor.conventions.addresses import join_address
-from tests.cli.processes import COMMAND, environment, on_terminal, run
-from tests.client.fakes import (
+from tests.support.cli.processes import COMMAND, environment, on_terminal, run
+from tests.support.client.fakes import (
     Act,
     FakeCluster,
     FakeNode,

@@ -10,8 +10,8 @@ import pytest
 
 from anchor.client import Client
 from anchor.client.http.responses import bytes_of
-from tests.cli.processes import COMMAND, environment, read_until, run
-from tests.cluster.processes import running_cluster
+from tests.support.cli.processes import COMMAND, environment, read_until, run
+from tests.support.cluster.processes import running_cluster
 
 pytestmark = pytest.mark.system
 

@@ -7,8 +7,8 @@ import pytest
 
 from anchor.client.encryption import encrypt
 from tests.cli.commands.secrets.secret_keys import SECRET, ann
-from tests.cli.processes import COMMAND
-from tests.tui.pty_terminal import Terminal
+from tests.support.cli.processes import COMMAND
+from tests.support.cli.pty_terminal import Terminal
 
 __all__ = ["ann"]
 

@@ -12,12 +12,12 @@ from anchor.client import Client
 from anchor.conventions.rollouts import Status, encode
 from anchor.conventions.text import ENCRYPTED_PREFIX
 from anchor.tui.live import LiveDashboard
-from tests.agent.discovery.programs import running
 from tests.cli.planned_writes.keys import load
-from tests.cli.processes import COMMAND, environment, run
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.security.pki import create_pki
-from tests.tui.pty_terminal import shows
+from tests.support.agent.discovery_programs import running
+from tests.support.cli.processes import COMMAND, environment, run
+from tests.support.cli.pty_terminal import shows
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

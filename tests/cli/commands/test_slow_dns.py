@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.cli.processes import ROOT, run
-from tests.cluster.processes import running_cluster
+from tests.support.cli.processes import ROOT, run
+from tests.support.cluster.processes import running_cluster
 
 pytestmark = pytest.mark.system
 

@@ -14,7 +14,7 @@ from anchor.cli.options import address_checks
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.settings import Settings
-from tests.cli.processes import COMMAND, environment
+from tests.support.cli.processes import COMMAND, environment
 from tests.support.ports import free_ports
 
 

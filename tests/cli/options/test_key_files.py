@@ -9,7 +9,7 @@ from anchor.cli.options import value_types
 from anchor.client import DecryptionError
 from anchor.client.encryption import decrypt, digest_key, encrypt, new_key_pair
 from anchor.conventions.text import ENCRYPTION_MARKER
-from tests.backup.locations.keys import age_program
+from tests.support.backup.location_keys import age_program
 from tests.support.programs import openssh
 
 SSH_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAICy++VfY57kCPvGgBz6JkmTZ725EUNWV6BYsrt3U20CK"

@@ -11,7 +11,7 @@ from anchor.cli.commands.backups.snapshot import RunSnapshot
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import Plan, RunNode, RunSubcommand, UsageErrors
 from anchor.settings import Settings
-from tests.cli.processes import ROOT
+from tests.support.cli.processes import ROOT
 
 # The variables that Kubernetes injects for the Services "anchor" (with a named port) and
 # "anchor-http".

@@ -6,7 +6,7 @@ import pytest
 
 from anchor.cli.parse.actions import DEFAULT_ENDPOINTS
 from anchor.client.encryption import new_key_pair
-from tests.cli.parse.support import node, plan, usage_errors
+from tests.support.cli.parse import node, plan, usage_errors
 
 PRODUCTION = {
     "ANCHOR_ENDPOINTS": "production:1",

@@ -12,8 +12,8 @@ from anchor.agent.runner import command
 from anchor.cli.parse.actions import RunSubcommand
 from anchor.cli.parse.node import IMAGE_VARIABLE
 from anchor.cli.usage import manual
-from tests.cli.parse.support import node, plan, usage_errors
-from tests.packaging.dockerfile import steps, variables
+from tests.support.cli.parse import node, plan, usage_errors
+from tests.support.packaging.dockerfile import steps, variables
 
 ROOT = Path(__file__).parents[3]
 DOCKERFILE = ROOT / "examples/docker/Dockerfile"

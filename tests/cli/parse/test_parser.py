@@ -17,7 +17,7 @@ from anchor.cli.parse.actions import RunCluster, RunNode, RunSubcommand, Show, U
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS
 from anchor.cli.serve.local_cluster import node_arguments
 from anchor.settings import VERSION, Settings
-from tests.cli.parse.support import node, plan, usage_errors
+from tests.support.cli.parse import node, plan, usage_errors
 
 # --------------------------------------------------------------------- defaults
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from anchor.settings import IdentityRules, TlsFiles
-from tests.cli.parse.support import node, plan, usage_errors
-from tests.security.ordinary import SERVER, Issued, port_flags
+from tests.support.cli.parse import node, plan, usage_errors
+from tests.support.security.ordinary import SERVER, Issued, port_flags
 
 
 def test_a_port_overrides_the_shared_flags_which_override_the_directory():

@@ -12,7 +12,7 @@ from anchor.cli.terminal import progress
 from anchor.client import Client, Key
 from anchor.fsm import MAX_OPERATIONS
 from tests.cli.planned_writes.keys import at_batch, interrupt, load, newest, state
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.processes import running_cluster
 from tests.support.scale import scaled
 
 pytestmark = pytest.mark.system

@@ -9,9 +9,9 @@ import pytest
 
 from anchor.client import Client, Key
 from tests.cli.planned_writes.keys import load, newest, state
-from tests.cli.processes import COMMAND, environment, run
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.security.pki import create_pki
+from tests.support.cli.processes import COMMAND, environment, run
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

@@ -16,9 +16,9 @@ import pytest
 from anchor.cli.commands.load_save import imports
 from anchor.client import Client, Key
 from tests.cli.planned_writes.keys import load, state
-from tests.cli.processes import COMMAND, environment
-from tests.cluster import forking
-from tests.cluster.processes import running_cluster
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cluster import forking
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

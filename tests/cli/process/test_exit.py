@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.cli.processes import ROOT
+from tests.support.cli.processes import ROOT
 
 pytestmark = pytest.mark.system
 

@@ -18,12 +18,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.process.namespaces import NAMESPACE, require_namespaces
-from tests.cli.processes import COMMAND, environment
-from tests.cluster.processes import children_of
+from tests.support.cli.namespaces import NAMESPACE, require_namespaces
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.cluster.processes import children_of
 from tests.support.ports import consecutive_ports
 from tests.support.waiting import eventually
-from tests.tui.pty_terminal import Terminal
 
 pytestmark = [
     pytest.mark.system,

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from anchor.settings import VERSION
-from tests.cli.processes import COMMAND, environment
-from tests.cluster.processes import NodeProcess
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cluster.processes import NodeProcess
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.cli.commands.secrets.secret_keys import ann, key
-from tests.cli.in_process import anchor, app, client, endpoint
+from tests.support.cli.in_process import anchor, app, client, endpoint
 
 __all__ = ["anchor", "ann", "app", "client", "endpoint", "key"]
 

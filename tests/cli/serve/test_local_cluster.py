@@ -24,8 +24,8 @@ from anchor.cli.options.options import SETTING_OPTIONS
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.cli.serve.local_cluster import node_arguments, not_ready_reason
-from tests.cli.processes import ROOT, environment, read_until
-from tests.cluster.processes import wait_until_gone
+from tests.support.cli.processes import ROOT, environment, read_until
+from tests.support.cluster.processes import wait_until_gone
 from tests.support.ports import consecutive_ports
 
 pytestmark = pytest.mark.system

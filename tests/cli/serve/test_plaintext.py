@@ -14,10 +14,10 @@ from anchor.cli.serve.local_cluster import node_arguments
 from anchor.cli.terminal.errors import StartError
 from anchor.security.tls_marker import TLS_MARKER_FILE
 from anchor.testing import Node, ServerError
-from tests.cli.processes import run
-from tests.cluster.processes import Cluster
-from tests.security.pki import create_pki
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import Cluster
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 LOCAL = "127.0.0.1", "127.0.1.1", "localhost", "::1", "::ffff:127.0.0.1"

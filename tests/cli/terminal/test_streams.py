@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from anchor.cli.terminal.streams import open_output
-from tests.backup.samples import RECORDS, written
-from tests.cli.processes import COMMAND, environment
-from tests.client.fakes import FakeNode, Reply
+from tests.support.backup.samples import RECORDS, written
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.client.fakes import FakeNode, Reply
 
 LINES = b'{"key":"a","value":"1"}\n'
 

@@ -13,8 +13,8 @@ import pytest
 from anchor.client.aio import Client
 from anchor.client.core import retry
 from anchor.client.http import pool
-from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
-from tests.client.replies import line, put, watch_reply
+from tests.support.client.fakes import Act, FakeNode, ReceivedRequest, Reply
+from tests.support.client.replies import line, put, watch_reply
 
 
 class CancelledAt:

@@ -21,7 +21,7 @@ from anchor.client.aio import client as client_module
 from anchor.client.aio.connection import connect
 from anchor.client.http.connections import Request, serialize_request
 from anchor.client.http.framing import MAX_HEAD_BYTES, MAX_LINE_BYTES, Body, take_head
-from tests.client.fakes import Act, FakeNode, ReceivedRequest, Reply
+from tests.support.client.fakes import Act, FakeNode, ReceivedRequest, Reply
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.stopwatch import Stopwatch
 

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from anchor.client import Client, PreconditionFailed
-from tests.cluster.backups.abandoning import (
+from tests.support.cluster.abandoning import (
     WRITES,
     abandon,
     check_old_waiter_queues_again,
@@ -17,9 +17,11 @@ from tests.cluster.backups.abandoning import (
     roll_back,
     save_backup,
 )
-from tests.cluster.backups.support import await_archived, endpoints, run_cli
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.backups import await_archived, endpoints, run_cli
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import READY_SECONDS
+
+pytestmark = pytest.mark.system
 
 
 @pytest.mark.parametrize("preserve", [save_backup, copy_disk, roll_back])

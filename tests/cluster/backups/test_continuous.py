@@ -4,17 +4,21 @@ import http.client
 import socket
 from urllib.parse import urlsplit
 
+import pytest
+
 from anchor.backup.locations import age, open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.segments import decode_segment, parse_segment_name
 from anchor.fsm import Write, decode_batch
 from anchor.raft import EntryKind
-from tests.backup.locations.keys import new_identity
-from tests.cluster.backups.support import archive_of, await_archived, endpoints, run_cli
-from tests.cluster.harness.relay import Relay
-from tests.cluster.harness.writers import Writers
-from tests.cluster.processes import children_of, is_running, running_cluster
+from tests.support.backup.location_keys import new_identity
+from tests.support.cluster.backups import archive_of, await_archived, endpoints, run_cli
+from tests.support.cluster.processes import children_of, is_running, running_cluster
+from tests.support.cluster.relay import Relay
+from tests.support.cluster.writers import Writers
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def keys_after_newest_backup(address, identities=()):

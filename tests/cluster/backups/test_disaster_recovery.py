@@ -12,9 +12,13 @@ import textwrap
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.cluster.harness.manual_setup import arguments_of, with_ports_of
-from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
+import pytest
+
+from tests.support.cluster.manual_setup import arguments_of, with_ports_of
+from tests.support.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 KEYS = 12
 KEYS_FOR_COMPACTION = 100

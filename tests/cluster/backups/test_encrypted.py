@@ -11,8 +11,8 @@ import pytest
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.testing import Node, ServerError
-from tests.backup.locations.keys import age_program, new_identity
-from tests.cli.processes import run
+from tests.support.backup.location_keys import age_program, new_identity
+from tests.support.cli.processes import run
 from tests.support.programs.seaweedfs import WRITER, use_environment
 from tests.support.waiting import eventually
 

@@ -4,15 +4,15 @@ import pytest
 
 from anchor.backup.locations import open_location
 from anchor.backup.locations.backups import list_full_backups
-from tests.backup.locations.keys import new_identity
-from tests.cluster.backups.support import (
+from tests.support.backup.location_keys import new_identity
+from tests.support.cluster.backups import (
     await_archived,
     await_backups_pass,
     backup_check,
     exported,
     put,
 )
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

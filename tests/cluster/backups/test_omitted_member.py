@@ -3,10 +3,14 @@
 import json
 import shutil
 
-from tests.cli.processes import run
-from tests.cluster.processes import running_cluster
-from tests.cluster.storage.diverging import export_copy, recover, write
+import pytest
+
+from tests.support.cli.processes import run
+from tests.support.cluster.diverging import export_copy, recover, write
+from tests.support.cluster.processes import running_cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 REJECTION = "the cluster was recovered without node3"
 

@@ -5,11 +5,11 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.backup.locations.keys import new_identity
-from tests.cli.processes import run
-from tests.cluster.backups.support import await_archived
-from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
-from tests.security.pki import create_pki
+from tests.support.backup.location_keys import new_identity
+from tests.support.cli.processes import run
+from tests.support.cluster.backups import await_archived
+from tests.support.cluster.secure import new_token, request_as, running_secure_cluster
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

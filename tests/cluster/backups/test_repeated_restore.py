@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 
 from anchor.client import Client
-from tests.cluster.backups.abandoning import copy_disk, save_backup
-from tests.cluster.backups.support import check_watch_fails, endpoints, write
-from tests.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.abandoning import copy_disk, save_backup
+from tests.support.cluster.backups import check_watch_fails, endpoints, write
+from tests.support.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import READY_SECONDS
+
+pytestmark = pytest.mark.system
 
 TIMELINES = 3
 

@@ -6,13 +6,13 @@ import pytest
 
 from anchor.etcd.snapshot.snapshot_pb2 import User
 from anchor.security.tls_marker import requires_tls
-from tests.cli.processes import run
-from tests.cluster.backups.support import await_archived
-from tests.cluster.harness.passwords import etcdctl, log_in, provision
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import Cluster
-from tests.etcd.snapshot.databases import put, snapshot
-from tests.security.pki import create_pki
+from tests.support.cli.processes import run
+from tests.support.cluster.backups import await_archived
+from tests.support.cluster.passwords import etcdctl, log_in, provision
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.etcd.snapshot_databases import put, snapshot
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -18,10 +18,12 @@ from anchor.client import Client, Compacted
 from anchor.client.sync_io import run_sync
 from anchor.conventions.jobs import Record
 from anchor.fsm import decode_value
-from tests.cluster.backups.support import endpoints, run_cli
-from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
+from tests.support.cluster.backups import endpoints, run_cli
+from tests.support.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 PAIRS = 20
 

@@ -5,10 +5,14 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from anchor.backup.file_format import BackupReader
 from anchor.backup.scheduled.listing import BackupFile, list_backups
-from tests.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 INTERVAL_SECONDS = 5
 

@@ -8,19 +8,21 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.backups.support import (
+from tests.support.cluster.backups import (
     archive_of,
     await_archived,
     backup_check,
     endpoints,
     run_cli,
 )
-from tests.cluster.processes import Cluster, running_cluster
+from tests.support.cluster.processes import Cluster, running_cluster
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
 from tests.support.programs import conda
 from tests.support.programs.debian import require_packages
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def put(node, value):

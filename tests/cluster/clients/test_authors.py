@@ -16,13 +16,15 @@ import pytest
 from anchor.client import Client, Key, aio
 from anchor.etcd import etcd_pb2 as pb
 from anchor.settings import MAX_MESSAGE_BYTES
-from tests.cli.processes import run
-from tests.cluster.harness.all_writes import AllWrites, Caller
-from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import NodeProcess, bootstrap_single_node, running_cluster
-from tests.security.pki import create_pki
+from tests.support.cli.processes import run
+from tests.support.cluster.all_writes import AllWrites, Caller
+from tests.support.cluster.processes import NodeProcess, bootstrap_single_node, running_cluster
+from tests.support.cluster.secure import new_token, running_secure_cluster
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 LONGEST = "é" * (MAX_MESSAGE_BYTES // 2)
 SECRET = "hunter2"  # noqa: S105 - of a test user

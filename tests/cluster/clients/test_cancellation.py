@@ -14,6 +14,8 @@ from anchor.client import Client, aio
 from anchor.client.aio import tasks
 from anchor.testing import Node
 
+pytestmark = pytest.mark.system
+
 TTL = 600  # Nothing expires during a test.
 LOCKS = {
     "lock": lambda client: client.lock("l", ttl=TTL),

@@ -10,12 +10,15 @@ import pytest
 from anchor.client import Client, InvalidConfig, Unreachable
 from anchor.client.config import fallback, guard
 from anchor.testing import Node
-from tests.client.blocking_adapter import client_kind
+from tests.support.client.blocking_adapter import client_kind
 from tests.support.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind"]
-pytestmark = pytest.mark.parametrize("client_kind", ["blocking", "asyncio"], indirect=True)
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.parametrize("client_kind", ["blocking", "asyncio"], indirect=True),
+]
 
 
 @pytest.fixture(scope="module")

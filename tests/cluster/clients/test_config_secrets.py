@@ -10,13 +10,16 @@ import pytest
 from anchor.client import Client, DecryptionError, InvalidConfig
 from anchor.client.encryption import encrypt
 from anchor.testing import Node
-from tests.backup.locations.keys import new_identity
-from tests.client.blocking_adapter import client_kind
+from tests.support.backup.location_keys import new_identity
+from tests.support.client.blocking_adapter import client_kind
 from tests.support.waiting import eventually
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind"]
-pytestmark = pytest.mark.parametrize("client_kind", ["blocking", "asyncio"], indirect=True)
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.parametrize("client_kind", ["blocking", "asyncio"], indirect=True),
+]
 
 
 @pytest.fixture(scope="module")

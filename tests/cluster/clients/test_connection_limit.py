@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster
 
 pytestmark = pytest.mark.system
 

@@ -20,15 +20,17 @@ import pytest
 from anchor.client import Client, ClientError, ConfigTimeout, Key, Refused, Unreachable, aio
 from anchor.client.discovery import aio as aio_discovery
 from anchor.client.discovery import blocking, manager
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.backups.support import run_cli
-from tests.cluster.harness import relay as relays
-from tests.cluster.harness.programs import paused, restarted
-from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import ROOT, Cluster, running_cluster
-from tests.security.pki import create_pki
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster import relay as relays
+from tests.support.cluster.backups import run_cli
+from tests.support.cluster.processes import ROOT, Cluster, running_cluster
+from tests.support.cluster.programs import paused, restarted
+from tests.support.cluster.secure import new_token, running_secure_cluster
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -11,12 +11,14 @@ import pytest
 
 from anchor.client import Client
 from anchor.client.core import watch_resume
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.relay import Relay
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import ROOT, running_cluster
-from tests.security.pki import create_pki
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.processes import ROOT, running_cluster
+from tests.support.cluster.relay import Relay
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.security.pki import create_pki
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -6,10 +6,14 @@ import http.client
 import json
 from contextlib import ExitStack, closing
 
-from tests.cluster.harness.programs import Program
-from tests.cluster.processes import descendants_of, is_running
+import pytest
+
+from tests.support.cluster.processes import descendants_of, is_running
+from tests.support.cluster.programs import Program
 from tests.support.ports import free_ports
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 
 def request(port, method="GET", path="/", body=None):

@@ -8,7 +8,9 @@ import pytest
 
 from anchor.client import ClientError
 from anchor.testing import Node
-from tests.testing.support import output_of, python
+from tests.support.testing.programs import output_of, python
+
+pytestmark = pytest.mark.system
 
 VIEWS = {
     "config": (lambda client: client.config("app/"), dict),

@@ -6,9 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from anchor.client import Client, Compacted, Key
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.programs import endpoints, restarted
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.programs import endpoints, restarted
 from tests.support.waiting import READY_SECONDS
+
+pytestmark = pytest.mark.system
 
 __all__ = ["client_kind", "pytest_generate_tests"]
 

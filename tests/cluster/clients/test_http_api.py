@@ -8,8 +8,10 @@ from urllib.parse import quote
 import pytest
 
 from anchor.settings import MAX_VALUE_BYTES
-from tests.cluster.processes import Cluster
+from tests.support.cluster.processes import Cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 ODD_KEYS = [
     b"plain",

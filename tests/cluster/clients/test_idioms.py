@@ -8,8 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from anchor.client import Client, Key, Locked, aio
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.programs import endpoints
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.programs import endpoints
+
+pytestmark = pytest.mark.system
 
 __all__ = ["client_kind", "pytest_generate_tests"]
 

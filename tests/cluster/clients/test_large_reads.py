@@ -14,9 +14,11 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import NodeProcess, running_cluster
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.security.pki import create_pki
+
+pytestmark = pytest.mark.system
 
 MIB = 1 << 20
 TIMEOUT_SECONDS = 120.0

@@ -12,8 +12,10 @@ from anchor.client import aio
 from anchor.client.aio.lock import MAX_JOINING, _pace, _Slots
 from anchor.client.core.lock_protocol import HOLDING, LockProtocol
 from anchor.client.core.lock_queue import LockQueue
-from tests.cluster.harness.programs import endpoints
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.processes import running_cluster
+from tests.support.cluster.programs import endpoints
+
+pytestmark = pytest.mark.system
 
 LIMIT = 5
 

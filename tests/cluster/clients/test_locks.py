@@ -12,10 +12,12 @@ from anchor.client import Client, Entry, Key, Locked
 from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller, TimeBudget
 from anchor.client.http.connections import Request, Response
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.programs import endpoints, paused
-from tests.cluster.processes import Cluster
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.programs import endpoints, paused
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -13,10 +13,12 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from anchor.client import Client
-from tests.cluster.processes import ROOT, running_cluster
+from tests.support.cluster.processes import ROOT, running_cluster
 from tests.support.ports import free_ports
 from tests.support.programs import conda, debian
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 APP = """
 import json, os, sys, threading

@@ -16,8 +16,8 @@ import pytest
 from anchor.cli.planned_writes.coordination import ImportGuard
 from anchor.client import Client, ClientError, CommitUnknown, Key, Refused
 from anchor.client.http.responses import is_transient
-from tests.cli.processes import COMMAND, environment, run
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cli.processes import COMMAND, environment, run
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
 from tests.support.ports import free_ports
 from tests.support.programs.proxies import (
     FailingProxy,
@@ -27,6 +27,8 @@ from tests.support.programs.proxies import (
     running_nginx,
 )
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

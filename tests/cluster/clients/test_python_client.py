@@ -19,10 +19,12 @@ from anchor.client import Client, Compacted, ConfigTimeout, Key, PreconditionFai
 from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
 from anchor.client.http.connections import Request
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.programs import Program, endpoints, paused, restarted
-from tests.cluster.processes import ROOT, Cluster
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.processes import ROOT, Cluster
+from tests.support.cluster.programs import Program, endpoints, paused, restarted
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

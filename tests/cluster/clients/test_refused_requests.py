@@ -11,7 +11,7 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import RESPONSE_SECONDS, running_cluster
+from tests.support.cluster.processes import RESPONSE_SECONDS, running_cluster
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

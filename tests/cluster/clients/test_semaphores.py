@@ -11,10 +11,12 @@ import pytest
 from anchor.client import Client, Key, Locked, aio
 from anchor.client.core.lock_queue import LockQueue
 from anchor.tui.model.locks import parse_locks
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.programs import endpoints
-from tests.etcd.locks.clients import GrpcClient
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.programs import endpoints
+from tests.support.etcd.lock_clients import GrpcClient
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

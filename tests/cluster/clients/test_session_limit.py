@@ -9,10 +9,12 @@ import pytest
 
 from anchor.client import Client, aio
 from anchor.etcd.errors import EtcdError
-from tests.cluster.backups.support import run_cli
-from tests.cluster.processes import running_cluster
-from tests.etcd.locks.clients import GrpcClient
+from tests.support.cluster.backups import run_cli
+from tests.support.cluster.processes import running_cluster
+from tests.support.etcd.lock_clients import GrpcClient
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 LIMIT = 128  # with a reserve of 16, of which a client may use 2
 

@@ -15,9 +15,11 @@ from anchor.client import Client, CommitUnknown, Refused, aio
 from anchor.client.core.operations import Operations
 from anchor.client.ticks import protocol
 from anchor.client.ticks.schedule import to_ms
-from tests.client.blocking_adapter import client_kind, pytest_generate_tests
-from tests.cluster.harness.programs import endpoints
+from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.programs import endpoints
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]

@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness.network import Network, unavailable_reason
-from tests.cluster.processes import Cluster, NodeProcess
-from tests.cluster.shims import compile_shim
+from tests.support.cluster.network import Network, unavailable_reason
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.shims import compile_shim
+from tests.support.node.witness_pair import SHORT_TIMEOUTS, running_fragile_pair
 from tests.support.waiting import eventually
-from tests.witness.pair import SHORT_TIMEOUTS, running_fragile_pair
+
+pytestmark = pytest.mark.system
 
 LARGE = os.urandom(4000)
 WARNING = "but large ones do not"

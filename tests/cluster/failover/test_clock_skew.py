@@ -10,12 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness.clocks import MAX_SKEW_SECONDS, HostClock
-from tests.cluster.harness.sessions import open_session, sessions
-from tests.cluster.processes import Cluster, NodeProcess
-from tests.cluster.shims import compile_shim
+from tests.support.cluster.clocks import MAX_SKEW_SECONDS, HostClock
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.sessions import open_session, sessions
+from tests.support.cluster.shims import compile_shim
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 # Expiry is checked twice per second, at whole seconds of the session clock.
 EXPIRY_SLACK_SECONDS = 15.0

@@ -13,13 +13,15 @@ from typing import NamedTuple
 import pytest
 
 from tests.cluster.counters import COUNTERS, RunResult, run
-from tests.cluster.harness.counter_client import ClientStats
-from tests.cluster.harness.leader_faults import LeaderFaults
-from tests.cluster.harness.sessions import open_session, sessions
 from tests.cluster.membership import is_removed
-from tests.cluster.processes import Cluster, NodeProcess, command, running_cluster
+from tests.support.cluster.counter_client import ClientStats
+from tests.support.cluster.leader_faults import LeaderFaults
+from tests.support.cluster.processes import Cluster, NodeProcess, command, running_cluster
+from tests.support.cluster.sessions import open_session, sessions
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 class RecordedWrite(NamedTuple):

@@ -10,10 +10,12 @@ from pathlib import Path
 import pytest
 
 from anchor.fsm.apply.context import GRACE_MS
-from tests.cluster.harness.sessions import open_session
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.sessions import open_session
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 TTL_SECONDS = 4
 # Includes an election.

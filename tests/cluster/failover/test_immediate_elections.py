@@ -6,12 +6,14 @@ import json
 
 import pytest
 
-from tests.cluster.harness.network import Network, unavailable_reason
-from tests.cluster.processes import Cluster, running_cluster
-from tests.cluster.shims import compile_shim
-from tests.released.running import require_sources
-from tests.released.versions import RELEASED
+from tests.support.cluster.network import Network, unavailable_reason
+from tests.support.cluster.processes import Cluster, running_cluster
+from tests.support.cluster.shims import compile_shim
+from tests.support.released.running import require_sources
+from tests.support.released.versions import RELEASED
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def put(node, value):

@@ -10,9 +10,11 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.kill import MAX_FAILOVER_SECONDS, check_no_loss, kill_all_once, kill_leader_once
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture(scope="module")

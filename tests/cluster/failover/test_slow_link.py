@@ -11,8 +11,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.cluster.processes import Cluster
+from tests.support.cluster.processes import Cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 BYTES_PER_SECOND = 200_000
 DELAY_SECONDS = 0.05

@@ -4,10 +4,14 @@ import json
 import time
 from datetime import UTC, datetime
 
-from tests.cluster.harness.clocks import HostClock
-from tests.cluster.processes import Cluster
-from tests.cluster.shims import compile_shim
+import pytest
+
+from tests.support.cluster.clocks import HostClock
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.shims import compile_shim
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 YEAR_SECONDS = 365 * 86_400
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from tests.cluster.processes import NodeProcess
+    from tests.support.cluster.processes import NodeProcess
 
 
 def post(node: NodeProcess, path: str, body: object = None) -> tuple[int, dict[str, Any]]:

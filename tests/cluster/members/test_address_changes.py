@@ -7,9 +7,13 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.processes import NodeProcess, running_cluster
+import pytest
+
+from tests.support.cluster.processes import NodeProcess, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def move(*nodes: NodeProcess) -> None:

@@ -10,9 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 from anchor.system import failpoints
-from tests.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
+from tests.support.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 FLAGS = ("--replace-lost", "--request-timeout=1s")
 

@@ -6,12 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.processes import run as run_cli
 from tests.cluster.members.support import post
 from tests.cluster.membership import get_json, is_removed, run
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cli.processes import run as run_cli
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def new_node(directory: Path, number: int, cluster: Cluster, *flags: str) -> NodeProcess:

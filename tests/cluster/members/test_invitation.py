@@ -11,13 +11,15 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.backups.support import await_archived, run_cli
-from tests.cluster.harness.secure import make_secure, running_secure_cluster
 from tests.cluster.members.support import post
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, running_cluster
-from tests.security.pki import create_pki
+from tests.support.cluster.backups import await_archived, run_cli
+from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, running_cluster
+from tests.support.cluster.secure import make_secure, running_secure_cluster
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 ALONE = "--bootstrap-expect=1"
 

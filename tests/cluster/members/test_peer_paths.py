@@ -3,9 +3,13 @@
 import json
 from contextlib import contextmanager
 
-from tests.cluster.harness.relay import Relay
-from tests.cluster.processes import Cluster
+import pytest
+
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.relay import Relay
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @contextmanager

@@ -5,13 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 
 import gevent
+import pytest
 
 from anchor.backup.recovery import examine
 from anchor.node.peer_handler import PeerHandler
 from anchor.transport import LocalMember, Transport
 from tests.cluster.members.support import fails_to_start, post, rolled_back, write
-from tests.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def test_rolled_back_node_exits_until_started_with_replace(

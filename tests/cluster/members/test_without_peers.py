@@ -6,10 +6,14 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from anchor.client import Client
-from tests.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.processes import NodeProcess, running_cluster
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 WRONG_CLUSTER = (503, "wrong_cluster")
 

@@ -17,12 +17,14 @@ import pytest
 
 from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd.health_pb2 import HealthCheckRequest, HealthCheckResponse
-from tests.cluster.harness.secure import new_token, running_secure_cluster
-from tests.cluster.processes import NodeProcess, running_cluster
-from tests.etcd.servers import program
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.secure import new_token, running_secure_cluster
+from tests.support.etcd.servers import program
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 MODES = [("etcdctl", "tls"), ("json", "plain")]
 if os.environ.get("TEST_ALL_MODES"):

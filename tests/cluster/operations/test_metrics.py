@@ -10,12 +10,15 @@ from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, running_cluster
-from tests.etcd.servers import Stubs
+from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess, running_cluster
+from tests.support.etcd.servers import Stubs
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB")
 LARGE = bytes(1 << 20)

@@ -1,6 +1,10 @@
 """Flags of earlier releases that no longer have an effect are still accepted."""
 
-from tests.cluster.processes import children_of, running_cluster
+import pytest
+
+from tests.support.cluster.processes import children_of, running_cluster
+
+pytestmark = pytest.mark.system
 
 
 def test_workers_starts_no_process_and_is_reported_once(tmp_path):

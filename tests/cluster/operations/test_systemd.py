@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.cluster.processes import NodeProcess, children_of
+import pytest
+
+from tests.support.cluster.processes import NodeProcess, children_of
 from tests.support.ports import free_ports
-from tests.system.fake_systemd import FakeServiceManager
+from tests.support.programs.fake_systemd import FakeServiceManager
+
+pytestmark = pytest.mark.system
 
 
 def test_node_sends_ready_watchdog_and_stopping_notifications(tmp_path: Path) -> None:

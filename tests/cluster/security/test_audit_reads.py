@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.processes import running_cluster
 
 pytestmark = pytest.mark.system
 

@@ -8,9 +8,11 @@ from copy import copy
 import pytest
 
 from anchor.security import pki_directory
-from tests.cli.processes import run
-from tests.cluster.harness.secure import new_token, running_secure_cluster, with_certificate
+from tests.support.cli.processes import run
+from tests.support.cluster.secure import new_token, running_secure_cluster, with_certificate
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 REQUESTS = {
     "fast parser": ("PUT", "/kv/app/k", b"v"),

@@ -18,14 +18,14 @@ import pytest
 import yaml
 
 from anchor.client import BadCredentials, Client, Unreachable, aio
-from tests.cli.processes import COMMAND, environment
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.past.document import DOCUMENTS, commands_in
-from tests.security.issuers import FakeIssuer
-from tests.security.pki import create_pki
+from tests.support.cli.processes import COMMAND, environment
+from tests.support.cli.pty_terminal import Terminal
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.docs.document import DOCUMENTS, commands_in
 from tests.support.ports import free_ports
+from tests.support.security.issuers import FakeIssuer
+from tests.support.security.pki import create_pki
 from tests.support.waiting import READY_SECONDS, eventually
-from tests.tui.pty_terminal import Terminal
 
 pytestmark = pytest.mark.system
 

@@ -6,10 +6,12 @@ import pytest
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.conventions.text import ENCRYPTED_PREFIX
-from tests.cluster.harness.secure import new_token
-from tests.etcd.logins import Client, enable_auth
-from tests.released.running import run_subcommand, single_node
-from tests.security.pki import create_pki
+from tests.support.cluster.secure import new_token
+from tests.support.etcd.logins import Client, enable_auth
+from tests.support.released.running import run_subcommand, single_node
+from tests.support.security.pki import create_pki
+
+pytestmark = pytest.mark.system
 
 WRITES = (
     (["put", "inbox/a", "v"], b""),

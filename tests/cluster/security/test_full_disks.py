@@ -9,11 +9,15 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.cluster.harness.secure import new_token, request_as
-from tests.cluster.harness.small_disk import MIB, fill, small_disk, status_of
-from tests.cluster.processes import Cluster, NodeProcess
-from tests.security.pki import create_pki
+import pytest
+
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.secure import new_token, request_as
+from tests.support.cluster.small_disk import MIB, fill, small_disk, status_of
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @contextmanager

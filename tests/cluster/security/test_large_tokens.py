@@ -9,9 +9,9 @@ import pytest
 from anchor.client import Client, Refused
 from anchor.etcd import etcd_pb2 as pb
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
-from tests.cluster.processes import Cluster
-from tests.security.issuers import FakeIssuer
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import Cluster
+from tests.support.security.issuers import FakeIssuer
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

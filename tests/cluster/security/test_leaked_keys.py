@@ -7,11 +7,11 @@ from contextlib import closing
 import pytest
 
 from anchor.security.names import set_default_directory
-from tests.cluster import forking
-from tests.cluster.harness.manual_setup import plain_arguments, shell_blocks, shell_environment
-from tests.cluster.harness.secure import running_secure_cluster, with_certificate
-from tests.cluster.processes import RESPONSE_SECONDS
-from tests.security.pki import create_pki
+from tests.support.cluster import forking
+from tests.support.cluster.manual_setup import plain_arguments, shell_blocks, shell_environment
+from tests.support.cluster.processes import RESPONSE_SECONDS
+from tests.support.cluster.secure import running_secure_cluster, with_certificate
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -6,12 +6,16 @@ import json
 import re
 from pathlib import Path
 
+import pytest
+
 from anchor.client import Client
-from tests.cli.processes import run
-from tests.cluster.harness.manual_setup import cluster_from_manual
-from tests.cluster.harness.secure import new_token
-from tests.cluster.processes import Cluster
+from tests.support.cli.processes import run
+from tests.support.cluster.manual_setup import cluster_from_manual
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.secure import new_token
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def test_a_user_who_may_not_see_the_state(tmp_path: Path) -> None:

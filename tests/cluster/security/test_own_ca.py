@@ -19,15 +19,15 @@ from copy import copy
 import pytest
 
 from anchor.security import pki_directory
-from tests.cluster.harness.manual_setup import (
+from tests.support.cluster.manual_setup import (
     arguments_of,
     shell_blocks,
     shell_environment,
     with_ports_of,
 )
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster
-from tests.etcd.servers import program
-from tests.security.ordinary import BOTH, CLIENT, Issued
+from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.support.etcd.servers import program
+from tests.support.security.ordinary import BOTH, CLIENT, Issued
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -12,11 +12,13 @@ import pytest
 
 from anchor.client import Client, Refused
 from anchor.security.users import hash_token, token_id
-from tests.cli import processes
-from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS, RECIPE, etcdctl, log_in, provision
-from tests.cluster.processes import running_cluster
-from tests.etcd.servers import program
+from tests.support.cli import processes
+from tests.support.cluster.passwords import ETCDCTL_TIMEOUTS, RECIPE, etcdctl, log_in, provision
+from tests.support.cluster.processes import running_cluster
+from tests.support.etcd.servers import program
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def test_auth_enable_closes_every_api_on_every_node_until_auth_disable(tmp_path):

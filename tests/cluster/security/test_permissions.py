@@ -15,12 +15,14 @@ import pytest
 
 from anchor.client import Client, Refused
 from anchor.security.pki_directory import replace_administrator
-from tests.cluster.backups.support import run_cli
-from tests.cluster.harness.manual_setup import cluster_from_manual
-from tests.cluster.harness.secure import compact_log, new_token, request_as
-from tests.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.backups import run_cli
+from tests.support.cluster.manual_setup import cluster_from_manual
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.secure import compact_log, new_token, request_as
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture(scope="module")

@@ -12,11 +12,13 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2
-from tests.cluster.harness.secure import new_token
-from tests.cluster.harness.writers import Writers
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.secure import new_token
+from tests.support.cluster.writers import Writers
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 def restart(cluster: Cluster, node: NodeProcess, *flags: str) -> None:

@@ -20,14 +20,16 @@ import pytest
 
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.backups.support import run_cli
-from tests.cluster.harness.passwords import ETCDCTL_TIMEOUTS
-from tests.cluster.harness.secure import compact_log, new_token, request_as, running_secure_cluster
-from tests.cluster.processes import Cluster, NodeProcess
-from tests.etcd.servers import program
-from tests.security.pki import create_pki
+from tests.support.cluster.backups import run_cli
+from tests.support.cluster.passwords import ETCDCTL_TIMEOUTS
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.secure import compact_log, new_token, request_as, running_secure_cluster
+from tests.support.etcd.servers import program
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 class User(NamedTuple):

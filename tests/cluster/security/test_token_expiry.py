@@ -11,11 +11,13 @@ import pytest
 from anchor.client import Client, Refused
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd import lock_pb2
-from tests.cluster.harness.clocks import HostClock
-from tests.cluster.harness.passwords import RECIPE, etcdctl, log_in, provision
-from tests.cluster.processes import Cluster
-from tests.cluster.shims import compile_shim
+from tests.support.cluster.clocks import HostClock
+from tests.support.cluster.passwords import RECIPE, etcdctl, log_in, provision
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.shims import compile_shim
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 DAY = 86_400
 STALE = {"X-Consistency": "stale"}

@@ -19,13 +19,15 @@ from anchor.client.http.connections import Request
 from anchor.client.sync_io import Connection
 from anchor.conventions.effects import Effect
 from anchor.tui.model.watcher import WatchThread
-from tests.cli import processes
-from tests.cluster import forking
-from tests.cluster.harness.secure import make_secure, new_token, request_as, running_secure_cluster
-from tests.cluster.processes import NodeProcess
-from tests.security.pki import create_pki
+from tests.support.cli import processes
+from tests.support.cluster import forking
+from tests.support.cluster.processes import NodeProcess
+from tests.support.cluster.secure import make_secure, new_token, request_as, running_secure_cluster
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 class Secret:

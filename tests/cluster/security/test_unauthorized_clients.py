@@ -19,9 +19,11 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.health_pb2 import HealthCheckResponse
 from anchor.etcd.methods import AUTH_METHODS, METHODS
 from anchor.security.names import NODE_FILES, USER_FILES
-from tests.api.auth.secured_app import TABLE, USERS, denial_status
-from tests.cluster.processes import Cluster, NodeProcess
-from tests.security.pki import create_pki
+from tests.support.api.secured_app import TABLE, USERS, denial_status
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.security.pki import create_pki
+
+pytestmark = pytest.mark.system
 
 
 class SecureNode(NamedTuple):

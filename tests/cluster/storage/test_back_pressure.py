@@ -7,9 +7,13 @@ import random
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.cluster.processes import Cluster, bootstrap_single_node
-from tests.cluster.shims import compile_shim
+import pytest
+
+from tests.support.cluster.processes import Cluster, bootstrap_single_node
+from tests.support.cluster.shims import compile_shim
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 MAX_ACCEPTED_MIB = 32
 

@@ -6,8 +6,12 @@ import json
 from functools import partial
 from pathlib import Path
 
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+import pytest
+
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 
 def has_exited(node: NodeProcess) -> bool:

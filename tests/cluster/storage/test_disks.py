@@ -17,10 +17,12 @@ import pytest
 from anchor.conventions.numeric_id import numeric_id
 from anchor.storage.disk_space import BALLAST_FILE, MINIMUM_BYTES
 from tests.cluster.crash import FLAGS, CrashCampaign
-from tests.cluster.harness.small_disk import MIB, fill, mounted, small_disk, status_of
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.cluster.shims import compile_shim
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.shims import compile_shim
+from tests.support.cluster.small_disk import MIB, fill, mounted, small_disk, status_of
 from tests.support.waiting import READY_SECONDS, eventually
+
+pytestmark = pytest.mark.system
 
 
 def outcome_of(node: NodeProcess, method: str, path: str, **headers: str) -> tuple[int, str]:

@@ -4,10 +4,12 @@ import json
 
 import pytest
 
-from tests.cli.processes import run
-from tests.cluster.processes import NodeProcess, running_cluster
-from tests.cluster.storage.diverging import diverge, export_copy, reason_for_exit, recover, write
+from tests.support.cli.processes import run
+from tests.support.cluster.diverging import diverge, export_copy, reason_for_exit, recover, write
+from tests.support.cluster.processes import NodeProcess, running_cluster
 from tests.support.ports import free_ports
+
+pytestmark = pytest.mark.system
 
 
 @pytest.mark.parametrize("is_learner", [False, True], ids=["voter", "learner"])

@@ -10,10 +10,14 @@ from contextlib import closing
 from itertools import count
 from pathlib import Path
 
-from tests.cluster.processes import NodeProcess, placements, running_cluster
-from tests.cluster.storage.erasing import SECRET, compact, places, write
-from tests.storage.raw_files import files_with
+import pytest
+
+from tests.support.cluster.erasing import SECRET, compact, places, write
+from tests.support.cluster.processes import NodeProcess, placements, running_cluster
+from tests.support.storage.raw_files import files_with
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 KEPT = b"current-" * 8
 FLAGS = ("--request-timeout", "60s")

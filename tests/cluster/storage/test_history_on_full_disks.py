@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 
 from anchor.node.diskspace.history_trim import POLL_SECONDS
-from tests.cluster.harness.small_disk import MIB, small_disk, status_of
-from tests.cluster.processes import Cluster, NodeProcess
-from tests.diagnostics.doctor.fixing import wait_for
+from tests.support.cluster.processes import Cluster, NodeProcess
+from tests.support.cluster.small_disk import MIB, small_disk, status_of
+from tests.support.diagnostics.fixing import wait_for
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 
 @contextmanager

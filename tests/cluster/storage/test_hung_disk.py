@@ -12,11 +12,13 @@ from typing import Any
 import pytest
 
 from anchor.client import Client
-from tests.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess
-from tests.cluster.shims import compile_shim
-from tests.etcd.clients.programs import go_scenario
-from tests.etcd.services.support import LEASE, keep_alive
+from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster, NodeProcess
+from tests.support.cluster.shims import compile_shim
+from tests.support.etcd.client_programs import go_scenario
+from tests.support.etcd.services import LEASE, keep_alive
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 KEYS = 5
 STALLED = "etcdserver: this member cannot apply committed entries"

@@ -11,7 +11,7 @@ import pytest
 
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import RESPONSE_SECONDS, command, running_cluster
+from tests.support.cluster.processes import RESPONSE_SECONDS, command, running_cluster
 from tests.support.waiting import READY_SECONDS
 
 pytestmark = pytest.mark.system

@@ -7,9 +7,13 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
+
 from anchor.node.diskspace.reclaim import MIN_GAIN_BYTES
-from tests.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.processes import NodeProcess, running_cluster
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 VALUES = 20
 VALUE_BYTES = 1 << 20

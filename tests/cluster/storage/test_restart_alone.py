@@ -2,11 +2,15 @@
 
 import json
 
+import pytest
+
 from anchor.storage.directory import APPLIED_FILE
-from tests.cluster.harness.passwords import RECIPE, log_in, provision
-from tests.cluster.harness.secure import new_token
-from tests.cluster.processes import running_cluster
+from tests.support.cluster.passwords import RECIPE, log_in, provision
+from tests.support.cluster.processes import running_cluster
+from tests.support.cluster.secure import new_token
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 STALE = {"X-Consistency": "stale"}
 

@@ -7,10 +7,14 @@ import random
 from contextlib import suppress
 from pathlib import Path
 
-from tests.cluster.harness.writers import Writers, missing_keys
-from tests.cluster.processes import Cluster, NodeProcess, running_cluster
+import pytest
+
+from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
+from tests.support.cluster.writers import Writers, missing_keys
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
 
 FLAGS = ("--snapshot-entries", "50", "--snapshot-bytes", "256KiB")
 VALUE_BYTES = 64 << 10

@@ -5,9 +5,19 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.harness.secure import new_token
-from tests.console.keys.store import editor, press, put, send, start_editing, submit, value_of
-from tests.console.tabs import log_in
+from tests.support.cluster.secure import new_token
+from tests.support.console.key_store import (
+    editor,
+    press,
+    put,
+    send,
+    start_editing,
+    submit,
+    value_of,
+)
+from tests.support.console.tabs import log_in
+
+pytestmark = pytest.mark.system
 
 
 @pytest.fixture

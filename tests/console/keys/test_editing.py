@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import (
+from tests.support.console.key_store import (
     delete,
     editor,
     ends_of,
@@ -20,7 +20,9 @@ from tests.console.keys.store import (
     submit,
     value_of,
 )
-from tests.console.tabs import MARKUP
+from tests.support.console.tabs import MARKUP
+
+pytestmark = pytest.mark.extended
 
 ODD_KEYS = {
     "..": b"..",

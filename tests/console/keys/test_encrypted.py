@@ -6,9 +6,11 @@ import pytest
 from playwright.sync_api import expect
 
 from anchor.client.encryption import encrypt, new_key_pair
-from tests.console.keys.store import editor, go, press, put, start_editing, submit, value_of
 from tests.support.ciphertexts import ENCRYPTED, ROTATED
+from tests.support.console.key_store import editor, go, press, put, start_editing, submit, value_of
 from tests.support.markers import MARKER, places_with_marker
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture

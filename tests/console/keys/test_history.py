@@ -7,8 +7,8 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.processes import running_cluster
-from tests.console.keys.store import (
+from tests.support.cluster.processes import running_cluster
+from tests.support.console.key_store import (
     delete,
     ends_of,
     go,
@@ -21,7 +21,9 @@ from tests.console.keys.store import (
     transact,
     value_of,
 )
-from tests.console.tabs import MARKUP, PHONE, assert_fits, origin
+from tests.support.console.tabs import MARKUP, PHONE, assert_fits, origin
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture

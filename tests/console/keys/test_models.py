@@ -5,7 +5,11 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+import pytest
+
 from tests.support.scale import scaled
+
+pytestmark = pytest.mark.extended
 
 
 def test_spellings_diffs_and_the_tree_agree_with_simple_models(tabs, cluster):

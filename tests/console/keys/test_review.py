@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import (
+from tests.support.console.key_store import (
     delete,
     editor,
     ends_of,
@@ -18,6 +18,8 @@ from tests.console.keys.store import (
     token_with,
     value_of,
 )
+
+pytestmark = pytest.mark.system
 
 CURSOR_LINE = r"area => area.value.slice(0, area.selectionStart).split('\n').length"
 

@@ -9,9 +9,11 @@ from itertools import islice
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.processes import running_cluster
-from tests.console.keys.store import go, put, put_all, row, shown_value
+from tests.support.cluster.processes import running_cluster
+from tests.support.console.key_store import go, put, put_all, row, shown_value
 from tests.support.scale import scaled
+
+pytestmark = pytest.mark.extended
 
 COUNT = scaled(2000)
 SHAPES = {

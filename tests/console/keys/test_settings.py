@@ -6,8 +6,9 @@ import pytest
 from playwright.sync_api import expect
 
 from anchor.conventions.rollouts import Attempt, encode
-from tests.cluster.processes import running_cluster
-from tests.console.keys.store import (
+from tests.support.ciphertexts import ENCRYPTED
+from tests.support.cluster.processes import running_cluster
+from tests.support.console.key_store import (
     add_setting,
     delete,
     editor,
@@ -28,8 +29,9 @@ from tests.console.keys.store import (
     value_of,
     values_of,
 )
-from tests.console.tabs import MARKUP, assert_fits
-from tests.support.ciphertexts import ENCRYPTED
+from tests.support.console.tabs import MARKUP, assert_fits
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture

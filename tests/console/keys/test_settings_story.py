@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import (
+from tests.support.ciphertexts import ENCRYPTED, ROTATED
+from tests.support.console.key_store import (
     add_setting,
     go,
     press,
@@ -18,7 +20,8 @@ from tests.console.keys.store import (
     submit,
     values_of,
 )
-from tests.support.ciphertexts import ENCRYPTED, ROTATED
+
+pytestmark = pytest.mark.system
 
 
 def test_settings_are_edited_despite_a_conflict_and_then_promoted(tabs, cluster):

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from urllib.parse import quote
 
+import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import (
+from tests.support.console.key_store import (
     delete,
     go,
     press,
@@ -18,7 +19,9 @@ from tests.console.keys.store import (
     shown_value,
     token_with,
 )
-from tests.console.tabs import DESKTOP, MARKUP, assert_fits
+from tests.support.console.tabs import DESKTOP, MARKUP, assert_fits
+
+pytestmark = pytest.mark.extended
 
 
 def test_the_tree_and_the_value_follow_the_store(tabs, cluster):

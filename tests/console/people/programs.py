@@ -11,12 +11,12 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from anchor.cli.usage import manual
-from tests.agent.discovery.page import adapted
-from tests.cli.processes import ROOT
-from tests.cluster.processes import command
 from tests.console.clusters import cluster_with_tokens
-from tests.console.tabs import origin
-from tests.past.document import commands_in
+from tests.support.agent.discovery_page import adapted
+from tests.support.cli.processes import ROOT
+from tests.support.cluster.processes import command
+from tests.support.console.tabs import origin
+from tests.support.docs.document import commands_in
 from tests.support.ports import free_ports
 from tests.support.programs import conda, npm
 from tests.support.programs.proxies import running_server

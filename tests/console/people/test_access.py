@@ -4,8 +4,10 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.console.access import fill_rule, take_token, user_on
-from tests.console.keys.store import press, send, submit
-from tests.console.tabs import origin
+from tests.support.console.key_store import press, send, submit
+from tests.support.console.tabs import origin
+
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture

@@ -5,6 +5,8 @@ from playwright.sync_api import expect
 
 from tests.console.people.programs import SIGN_IN
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def page(site, tabs):

@@ -7,6 +7,8 @@ from playwright.sync_api import expect
 
 from tests.console.people.programs import CLAIMS_IN_ID_TOKEN
 
+pytestmark = pytest.mark.extended
+
 TOKEN_SECONDS = 8
 SINGLE_USE = CLAIMS_IN_ID_TOKEN | {"rotateRefreshToken": True}
 BURST = """() => Promise.all(Array.from({ length: 6 }, async () => {

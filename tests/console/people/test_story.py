@@ -5,7 +5,8 @@ import time
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.keys.store import (
+from tests.console.people.programs import SIGN_IN
+from tests.support.console.key_store import (
     editor,
     press,
     put,
@@ -14,7 +15,8 @@ from tests.console.keys.store import (
     shown_value,
     start_editing,
 )
-from tests.console.people.programs import SIGN_IN
+
+pytestmark = pytest.mark.system
 
 ANN = "ann@example.com"
 TOKEN_SECONDS = 8

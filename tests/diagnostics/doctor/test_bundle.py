@@ -12,12 +12,12 @@ import pytest
 
 from anchor.cli.commands.monitor.support_bundle import redact
 from anchor.security.users import new_token as random_token
-from tests.cli.processes import run
-from tests.cluster.harness.secure import make_secure, new_token, request_as
-from tests.cluster.processes import Cluster
-from tests.diagnostics.doctor.fixing import doctor, wait_for
-from tests.security.pki import create_pki
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.secure import make_secure, new_token, request_as
+from tests.support.diagnostics.fixing import doctor, wait_for
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 MEMBER_FILES = ("status.json", "settings.json", "report.json", "events.json", "metrics.txt")

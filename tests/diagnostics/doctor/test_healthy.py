@@ -5,10 +5,10 @@ import json
 import pytest
 
 from anchor.diagnostics.checks import CHECKS
-from tests.cli.processes import run
-from tests.cluster.harness.writers import Writers
-from tests.cluster.processes import running_cluster
-from tests.diagnostics.doctor.fixing import (
+from tests.support.cli.processes import run
+from tests.support.cluster.processes import running_cluster
+from tests.support.cluster.writers import Writers
+from tests.support.diagnostics.fixing import (
     EXPECTED,
     apply,
     doctor,

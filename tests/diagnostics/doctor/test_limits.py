@@ -5,8 +5,8 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.cluster.processes import running_cluster
-from tests.diagnostics.doctor.fixing import wait_for
+from tests.support.cluster.processes import running_cluster
+from tests.support.diagnostics.fixing import wait_for
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -9,11 +9,17 @@ import pytest
 
 from anchor.client import Client, Compacted
 from anchor.conventions.protocols import NEWEST_PROTOCOL
-from tests.diagnostics.doctor.fixing import wait_for
-from tests.etcd.gateway.lua import ALL_REJECTED, ALL_WORKED, run_apisix
-from tests.etcd.snapshot import databases
-from tests.released.running import require_sources, run_snapshot, run_subcommand, single_node, start
-from tests.released.versions import RELEASED, ROOT
+from tests.support.diagnostics.fixing import wait_for
+from tests.support.etcd import snapshot_databases as databases
+from tests.support.etcd.lua import ALL_REJECTED, ALL_WORKED, run_apisix
+from tests.support.released.running import (
+    require_sources,
+    run_snapshot,
+    run_subcommand,
+    single_node,
+    start,
+)
+from tests.support.released.versions import RELEASED, ROOT
 from tests.support.waiting import READY_SECONDS
 
 pytestmark = pytest.mark.system

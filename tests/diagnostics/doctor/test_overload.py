@@ -12,9 +12,9 @@ import pytest
 
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import running_cluster
-from tests.diagnostics.doctor.fixing import wait_for
-from tests.etcd.grpc.raw_client import (
+from tests.support.cluster.processes import running_cluster
+from tests.support.diagnostics.fixing import wait_for
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,

@@ -18,14 +18,19 @@ from anchor.security import pki_directory
 from anchor.security.certificates import CERTIFICATE_DAYS
 from anchor.storage import DataDirectory
 from anchor.storage.directory import APPLIED_FILE
-from tests.backup.replay.archives import alter
-from tests.cluster.backups.support import await_archived, endpoints, run_cli
-from tests.cluster.harness.clocks import HostClock
-from tests.cluster.harness.secure import new_token, request_as, running_secure_cluster
-from tests.cluster.harness.small_disk import mounted
-from tests.cluster.processes import Cluster, NodeProcess, bootstrap_single_node, running_cluster
-from tests.cluster.shims import compile_shim
-from tests.diagnostics.doctor.fixing import (
+from tests.support.backup.replay_archives import alter
+from tests.support.cluster.backups import await_archived, endpoints, run_cli
+from tests.support.cluster.clocks import HostClock
+from tests.support.cluster.processes import (
+    Cluster,
+    NodeProcess,
+    bootstrap_single_node,
+    running_cluster,
+)
+from tests.support.cluster.secure import new_token, request_as, running_secure_cluster
+from tests.support.cluster.shims import compile_shim
+from tests.support.cluster.small_disk import mounted
+from tests.support.diagnostics.fixing import (
     EXPECTED,
     apply,
     doctor,
@@ -35,8 +40,8 @@ from tests.diagnostics.doctor.fixing import (
     problems_in,
     wait_for,
 )
-from tests.security.pki import create_pki
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import sys
 
-from tests.api import serving
-from tests.api.serving import Server
+from tests.support.api import serving
+from tests.support.api.serving import Server
 
 
 class FakeGatewayServer(Server):

@@ -22,12 +22,12 @@ from anchor.etcd.error_mapping import (
 from anchor.etcd.errors import Code, EtcdError
 from anchor.node.membership.protocol_version import below_base_message
 from anchor.replica import errors
-from tests.api.stores import running_store
-from tests.api.users import as_plain_node
-from tests.client.fakes import FakeNode, Reply
-from tests.client.replies import json_reply
-from tests.cluster.processes import running_cluster
 from tests.etcd.gateway.recording_service import RecordingService
+from tests.support.api.stores import running_store
+from tests.support.api.users import as_plain_node
+from tests.support.client.fakes import FakeNode, Reply
+from tests.support.client.replies import json_reply
+from tests.support.cluster.processes import running_cluster
 
 TXN = "/v3/kv/txn"
 LOOK_LIKE_UNKNOWN = {errors.RequestTimeout, errors.ReadFailed}  # etcd has no error for them

@@ -1,7 +1,7 @@
 """Replays the requests of real JSON gateway clients against a node.
 
 The sequences come from Patroni's ``dcs/etcd3.py`` and lua-resty-etcd's ``v3.lua`` (APISIX).
-``tests/etcd/clients/python_clients.py`` covers etcd3gw.
+``tests/compatibility/clients/python_clients.py`` covers etcd3gw.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import Cluster, running_cluster
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import Cluster, running_cluster
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

@@ -17,14 +17,14 @@ from anchor.etcd.gateway.decoding import MAX_MESSAGE_BYTES, parse_request
 from anchor.etcd.gateway.encoding import encode_response
 from anchor.etcd.gateway.paths import PATHS
 from anchor.etcd.methods import METHODS
-from tests.api.server.both_parsers import REWRITES, Rewrite, comparable, is_fast_path
-from tests.api.serving import Client, Server, serving
-from tests.api.stores import NodeStore, running_store
-from tests.api.users import as_plain_node
 from tests.etcd.gateway.fake_server import FakeGatewayServer
 from tests.etcd.gateway.recording_service import RecordingService
 from tests.etcd.gateway.scripted_service import WATCH_ENDED
-from tests.etcd.grpc.fake_server import FakeGrpcServer
+from tests.support.api.both_parsers import REWRITES, Rewrite, comparable, is_fast_path
+from tests.support.api.serving import Client, Server, serving
+from tests.support.api.stores import NodeStore, running_store
+from tests.support.api.users import as_plain_node
+from tests.support.etcd.grpc.fake_server import FakeGrpcServer
 from tests.support.waiting import eventually
 
 HEADER = pb.ResponseHeader(cluster_id=2**64 - 1, member_id=1, revision=2**53 + 1, raft_term=3)

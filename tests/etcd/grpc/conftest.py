@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import grpc
 import pytest
 
-from tests.api.serving import serving
-from tests.etcd.grpc.calls import connected
-from tests.etcd.grpc.fake_server import FakeGrpcServer
+from tests.support.api.serving import serving
+from tests.support.etcd.grpc.calls import connected
+from tests.support.etcd.grpc.fake_server import FakeGrpcServer
 
 
 @pytest.fixture(scope="module")

@@ -16,8 +16,16 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.grpc import GrpcServer
 from anchor.etcd.responses.chunked import ChunkedMessage
-from tests.etcd.grpc.accounting import admit_all, discarding
-from tests.etcd.grpc.raw_client import DATA, PING, PREFACE, SETTINGS, WINDOW, RawClient, frame
+from tests.support.etcd.grpc.accounting import admit_all, discarding
+from tests.support.etcd.grpc.raw_client import (
+    DATA,
+    PING,
+    PREFACE,
+    SETTINGS,
+    WINDOW,
+    RawClient,
+    frame,
+)
 
 MIB = 1 << 20
 CHUNK = b"x" * (64 << 10)

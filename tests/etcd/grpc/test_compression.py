@@ -10,8 +10,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc.request_body import MAX_REQUEST_BYTES, TOO_LARGE
-from tests.etcd.grpc.calls import call
-from tests.etcd.grpc.raw_client import (
+from tests.support.etcd.grpc.calls import call
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,

@@ -15,8 +15,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code
 from anchor.etcd.grpc import GrpcServer
 from anchor.http2.frames import PREFACE
-from tests.etcd.grpc.accounting import admit_all, discarding
-from tests.etcd.grpc.raw_client import (
+from tests.support.etcd.grpc.accounting import admit_all, discarding
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,

@@ -21,8 +21,9 @@ from anchor.etcd.grpc import GrpcServer, flow_control
 from anchor.etcd.grpc import resources as grpc_resources
 from anchor.event_loop.budget import Budget
 from anchor.http2.frames import CANCEL, rst_stream
-from tests.etcd.grpc.accounting import admit_all, discarding
-from tests.etcd.grpc.raw_client import (
+from tests.etcd.grpc.slow_clients import MIB, Client
+from tests.support.etcd.grpc.accounting import admit_all, discarding
+from tests.support.etcd.grpc.raw_client import (
     ACK,
     DATA,
     END_HEADERS,
@@ -34,8 +35,7 @@ from tests.etcd.grpc.raw_client import (
     WINDOW,
     frame,
 )
-from tests.etcd.grpc.slow_clients import MIB, Client
-from tests.http2.messages import with_prefix
+from tests.support.transport.grpc_messages import with_prefix
 from tests.support.waiting import run_until
 
 pytestmark = pytest.mark.system

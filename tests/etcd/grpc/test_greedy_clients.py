@@ -9,8 +9,8 @@ from typing import NamedTuple
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import running_cluster
-from tests.etcd.grpc.raw_client import (
+from tests.support.cluster.processes import running_cluster
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -19,7 +19,7 @@ from tests.etcd.grpc.raw_client import (
     RawClient,
     frame,
 )
-from tests.etcd.servers import Stubs
+from tests.support.etcd.servers import Stubs
 
 pytestmark = pytest.mark.system
 

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 import pytest
 from hpack import Encoder
 
-from tests.api.serving import serving
-from tests.etcd.grpc.fake_server import FakeGrpcServer
-from tests.etcd.grpc.raw_client import (
+from tests.support.api.serving import serving
+from tests.support.etcd.grpc.fake_server import FakeGrpcServer
+from tests.support.etcd.grpc.raw_client import (
     ACK,
     CALM,
     CLOSED,

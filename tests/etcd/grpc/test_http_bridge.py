@@ -9,12 +9,12 @@ from contextlib import closing
 import pytest
 from h2.settings import SettingCodes
 
-from tests.api.admin.support import open_backups
-from tests.api.serving import SLEEPS, serving
-from tests.etcd.grpc.fake_server import FakeGrpcServer
-from tests.etcd.grpc.http2_client import Http2Client
-from tests.etcd.grpc.raw_client import RANGE, message
-from tests.security.pki import create_pki
+from tests.support.api.admin import open_backups
+from tests.support.api.serving import SLEEPS, serving
+from tests.support.etcd.grpc.fake_server import FakeGrpcServer
+from tests.support.etcd.grpc.http2_client import Http2Client
+from tests.support.etcd.grpc.raw_client import RANGE, message
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

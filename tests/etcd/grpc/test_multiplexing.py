@@ -10,14 +10,14 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.api.serving import serving
-from tests.cluster.harness.secure import running_secure_cluster
-from tests.cluster.processes import NodeProcess, running_cluster
-from tests.etcd.clients.programs import go_scenario
-from tests.etcd.grpc.calls import call, connected, get
-from tests.etcd.grpc.fake_server import FakeGrpcServer
-from tests.etcd.grpc.raw_client import WATCH
-from tests.security.pki import create_pki
+from tests.support.api.serving import serving
+from tests.support.cluster.processes import NodeProcess, running_cluster
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.etcd.client_programs import go_scenario
+from tests.support.etcd.grpc.calls import call, connected, get
+from tests.support.etcd.grpc.fake_server import FakeGrpcServer
+from tests.support.etcd.grpc.raw_client import WATCH
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 

@@ -13,9 +13,9 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.grpc.connection import PROBE_PAYLOAD
-from tests.api.serving import SLEEPS, serving
-from tests.etcd.grpc.fake_server import FakeGrpcServer
-from tests.etcd.grpc.raw_client import (
+from tests.support.api.serving import SLEEPS, serving
+from tests.support.etcd.grpc.fake_server import FakeGrpcServer
+from tests.support.etcd.grpc.raw_client import (
     CALM,
     CONTINUATION,
     DATA,

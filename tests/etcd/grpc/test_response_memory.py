@@ -7,8 +7,8 @@ import struct
 import gevent
 
 from anchor.etcd.grpc.response_memory import CONNECTION_RESPONSE_BYTES
-from tests.etcd.grpc.raw_client import SETTINGS, frame
 from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
+from tests.support.etcd.grpc.raw_client import SETTINGS, frame
 from tests.support.waiting import run_until
 
 

@@ -11,11 +11,11 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.api.admin.support import scrape
-from tests.api.serving import SLEEPS, serving
-from tests.etcd.grpc.calls import call, connected, get
-from tests.etcd.grpc.fake_server import DONE, KILLED, FakeGrpcServer
-from tests.etcd.grpc.raw_client import RANGE
+from tests.support.api.admin import scrape
+from tests.support.api.serving import SLEEPS, serving
+from tests.support.etcd.grpc.calls import call, connected, get
+from tests.support.etcd.grpc.fake_server import DONE, KILLED, FakeGrpcServer
+from tests.support.etcd.grpc.raw_client import RANGE
 from tests.support.stopwatch import Stopwatch
 
 pytestmark = pytest.mark.system

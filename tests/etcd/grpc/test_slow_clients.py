@@ -12,7 +12,8 @@ import pytest
 
 from anchor.etcd.grpc import flow_control, writer
 from anchor.etcd.grpc import resources as grpc_resources
-from tests.etcd.grpc.raw_client import (
+from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -21,7 +22,6 @@ from tests.etcd.grpc.raw_client import (
     frame,
     message,
 )
-from tests.etcd.grpc.slow_clients import CHUNK, MIB, Server
 from tests.support.waiting import run_until
 
 pytestmark = pytest.mark.system

@@ -4,8 +4,8 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.event_loop import internal_errors
-from tests.etcd.nodes import BufferingService
-from tests.etcd.services.support import delete, put
+from tests.support.etcd.nodes import BufferingService
+from tests.support.etcd.services import delete, put
 
 
 @pytest.mark.parametrize("order", [{}, {"limit": 1, "sort_target": "CREATE"}], ids=["key", "age"])

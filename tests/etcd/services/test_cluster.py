@@ -12,7 +12,7 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.service import EtcdService
 from anchor.etcd.services import cluster
 from anchor.node.node import Node
-from tests.api.users import plain_service
+from tests.support.api.users import plain_service
 from tests.support.waiting import run_until
 
 

@@ -6,8 +6,8 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.fsm import Compact
 from anchor.fsm.apply import history
-from tests.api.users import plain_service
-from tests.etcd.watch.memory_node import running_memory_node
+from tests.etcd.services.watch.memory_node import running_memory_node
+from tests.support.api.users import plain_service
 
 
 @pytest.fixture

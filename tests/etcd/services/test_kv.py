@@ -1,4 +1,4 @@
-"""The KV service on a real node. ``compatibility/test_kv.py`` compares it with etcd."""
+"""The KV service on a real node. ``tests/compatibility/responses`` compares it with etcd."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from anchor.node.node import Node
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.storage.state import separation
-from tests.etcd.nodes import BufferingService, failing_submit
+from tests.support.etcd.nodes import BufferingService, failing_submit
 
 ALL = b"\0"
 """As both key and ``range_end``, it selects all keys."""

@@ -15,9 +15,9 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.cluster.processes import running_cluster
-from tests.etcd.grpc.raw_client import WATCH
-from tests.etcd.servers import Stubs
+from tests.support.cluster.processes import running_cluster
+from tests.support.etcd.grpc.raw_client import WATCH
+from tests.support.etcd.servers import Stubs
 
 pytestmark = pytest.mark.system
 

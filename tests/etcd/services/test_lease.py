@@ -19,8 +19,8 @@ from anchor.etcd.service import EtcdService
 from anchor.etcd.services.lease import lease_expiry, lease_id
 from anchor.fsm import Expiry
 from anchor.replica.errors import CommitUnknown
-from tests.api.stores import NodeStore, running_store
-from tests.api.users import plain_service
+from tests.support.api.stores import NodeStore, running_store
+from tests.support.api.users import plain_service
 
 
 @pytest.mark.parametrize("lease", [1, 0x694D8257F6E1B80A, 2**63 - 1, -1, -(2**63)])

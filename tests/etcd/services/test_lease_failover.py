@@ -9,9 +9,9 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from tests.cluster.processes import NodeProcess, running_cluster
-from tests.etcd.servers import Stubs
-from tests.etcd.services.support import LEASE, keep_alive
+from tests.support.cluster.processes import NodeProcess, running_cluster
+from tests.support.etcd.servers import Stubs
+from tests.support.etcd.services import LEASE, keep_alive
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

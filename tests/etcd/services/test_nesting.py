@@ -5,8 +5,8 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.fsm.transaction import MAX_NESTING
-from tests.etcd.nodes import BufferingService
-from tests.etcd.services.support import put
+from tests.support.etcd.nodes import BufferingService
+from tests.support.etcd.services import put
 
 
 def nested_put(depth):

@@ -10,9 +10,9 @@ from anchor.etcd.responses import sorting
 from anchor.fsm import reads
 from anchor.fsm.queries import old_listing
 from anchor.node.reads import scanner, snapshot
-from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
-from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
+from tests.support.etcd.nodes import TIMEOUT_SECONDS, BufferingService
+from tests.support.etcd.services import delete, put
 from tests.support.waiting import run_until
 
 ORDERS = pb.RangeRequest.NONE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND

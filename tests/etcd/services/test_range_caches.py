@@ -20,9 +20,9 @@ from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.node.reads import caches as range_cache
 from anchor.node.reads import context, creation_order, snapshot
 from anchor.node.reads.context import SPARE_BYTES, ReadContext
-from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService
-from tests.etcd.services.support import delete, put
 from tests.etcd.services.value_reads import record_value_reads
+from tests.support.etcd.nodes import TIMEOUT_SECONDS, BufferingService
+from tests.support.etcd.services import delete, put
 from tests.support.waiting import run_until
 
 CREATE, ASCEND, DESCEND = pb.RangeRequest.CREATE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND

@@ -16,10 +16,10 @@ from anchor.node.consistency import Consistency
 from anchor.node.read_only_txn import evaluate_read_only
 from anchor.replica.errors import Compacted
 from anchor.security.access_policy import NO_CALLER, current_caller
-from tests.api.auth.secured_app import SecuredApp
-from tests.api.users import as_plain_node, plain_service
-from tests.etcd.compatibility.random_requests import KEYS, VALUES, RequestGenerator
-from tests.etcd.watch.memory_node import running_memory_node
+from tests.etcd.services.watch.memory_node import running_memory_node
+from tests.support.api.secured_app import SecuredApp
+from tests.support.api.users import as_plain_node, plain_service
+from tests.support.etcd.random_requests import KEYS, VALUES, RequestGenerator
 from tests.support.scale import scaled
 
 STALE, LINEARIZABLE = Consistency.STALE, Consistency.LINEARIZABLE

@@ -24,14 +24,14 @@ from anchor.node.consistency import Consistency
 from anchor.security.access_policy import CALL_REQUIREMENTS, Policy, Requirement, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from anchor.security.users import USER, Token, User, hash_token, token_record_name
-from tests.etcd.compatibility.random_requests import RequestGenerator
-from tests.etcd.grpc.in_process import PATHS, grpc_client
-from tests.etcd.grpc.raw_client import (
+from tests.support.etcd.grpc.in_process import PATHS, grpc_client
+from tests.support.etcd.grpc.raw_client import (
     WINDOW,
     frame,
 )
-from tests.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
-from tests.etcd.services.support import delete, put, update
+from tests.support.etcd.nodes import TIMEOUT_SECONDS, BufferingService, running_node
+from tests.support.etcd.random_requests import RequestGenerator
+from tests.support.etcd.services import delete, put, update
 
 KEY_REQUESTS = pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.TxnRequest
 APP = (prefix_range(b"app/"),)

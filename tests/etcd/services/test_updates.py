@@ -9,8 +9,8 @@ import pytest
 from anchor.etcd.services.txn import to_transaction, to_update_command, writes_with_prev_kv
 from anchor.etcd.txn_limits import parse_txn
 from anchor.fsm import encode_command
-from tests.etcd.services.support import update
-from tests.fsm.encoding.support import variants_of
+from tests.support.etcd.services import update
+from tests.support.fsm.encoding import variants_of
 
 KEY = b"/registry/pods/default/web"
 

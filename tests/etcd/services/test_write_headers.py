@@ -9,8 +9,8 @@ from anchor.fsm import encode_put
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.node.requests.request import Read
-from tests.api.stores import running_store
-from tests.api.users import plain_service
+from tests.support.api.stores import running_store
+from tests.support.api.users import plain_service
 
 SMALL, LARGE, EMPTY = 1, 2, 3  # leases
 LEADER = election.LeaderKey(name=b"e", key=b"e/1", rev=2, lease=SMALL)

@@ -17,10 +17,10 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.cluster import forking
-from tests.cluster.harness.manual_setup import arguments_of
-from tests.cluster.processes import ROOT, Cluster, command, running_cluster
-from tests.etcd.servers import EtcdCluster, Stubs, program, running_etcd
+from tests.support.cluster import forking
+from tests.support.cluster.manual_setup import arguments_of
+from tests.support.cluster.processes import ROOT, Cluster, command, running_cluster
+from tests.support.etcd.servers import EtcdCluster, Stubs, program, running_etcd
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
 

@@ -19,14 +19,14 @@ import pytest
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.cli.processes import run
-from tests.cluster.harness import passwords
-from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import Cluster
-from tests.etcd.servers import LOGIN_TIMEOUT, Stubs, program, running_etcd
-from tests.etcd.snapshot.databases import keys_of, restored_state, ttls_of
-from tests.formats.samples import run_workload
-from tests.security.pki import create_pki
+from tests.support.cli.import_samples import run_workload
+from tests.support.cli.processes import run
+from tests.support.cluster import passwords
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.secure import make_secure
+from tests.support.etcd.servers import LOGIN_TIMEOUT, Stubs, program, running_etcd
+from tests.support.etcd.snapshot_databases import keys_of, restored_state, ttls_of
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

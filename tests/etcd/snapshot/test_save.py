@@ -13,10 +13,10 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.node.reads.downloads import MAX_BACKUPS
 from anchor.security.tls_marker import requires_tls
-from tests.cluster.harness.secure import make_secure, new_token, request_as, running_secure_cluster
-from tests.cluster.processes import Cluster, command
-from tests.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
-from tests.security.pki import create_pki
+from tests.support.cluster.processes import Cluster, command
+from tests.support.cluster.secure import make_secure, new_token, request_as, running_secure_cluster
+from tests.support.etcd.servers import LOGIN_TIMEOUT, program, running_etcd
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system

@@ -13,9 +13,9 @@ from anchor.fsm import (
     batch_takes_space,
     records_without_history,
 )
-from tests.fsm.entries import entry_of
-from tests.fsm.mvcc.support import Member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.mvcc import Member
+from tests.support.fsm.stores import DictStore
 
 
 def test_an_update_is_a_compare_and_swap_on_the_version() -> None:

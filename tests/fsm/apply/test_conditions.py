@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.fsm import Condition, Result, Status, Write
-from tests.fsm.driver import Driver
+from tests.support.fsm.driver import Driver
 
 ABSENT, PRESENT = Condition(absent=True), Condition(present=True)
 

@@ -26,8 +26,8 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
 from anchor.raft.entry import Entry
-from tests.fsm.entries import entry_of
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.stores import DictStore
 
 pytestmark = pytest.mark.system
 

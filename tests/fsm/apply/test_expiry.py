@@ -35,9 +35,9 @@ from anchor.fsm import (
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding import batches
 from anchor.fsm.encoding.session_records import AttachedKeys
-from tests.fsm.driver import TOKEN, TTL_MS, Driver
-from tests.fsm.entries import entry_of
 from tests.fsm.expiry_index import check_expiry_index
+from tests.support.fsm.driver import TOKEN, TTL_MS, Driver
+from tests.support.fsm.entries import entry_of
 
 
 def driver_with(*writes: Write) -> Driver:

@@ -30,10 +30,10 @@ from anchor.fsm import (
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.raft.entry import Entry
-from tests.fsm.entries import entry_of
 from tests.fsm.expiry_index import check_expiry_index
-from tests.fsm.separation import check_separated_member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.separation import check_separated_member
+from tests.support.fsm.stores import DictStore
 
 pytestmark = pytest.mark.system
 

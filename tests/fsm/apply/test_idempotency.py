@@ -17,8 +17,8 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply import idempotency as module
 from anchor.fsm.apply.idempotency import IDEMPOTENCY_TTL_MS
-from tests.fsm.driver import Driver
-from tests.fsm.entries import entry_of
+from tests.support.fsm.driver import Driver
+from tests.support.fsm.entries import entry_of
 
 
 def test_a_retry_gets_the_cached_result_and_changes_nothing() -> None:

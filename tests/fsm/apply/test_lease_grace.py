@@ -17,8 +17,8 @@ from anchor.fsm import (
 )
 from anchor.fsm.apply.context import GRACE_MS
 from anchor.raft import Entry
-from tests.fsm.entries import entry_of
-from tests.replica.replicas import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.node.replicas import DictStore
 
 START_MS = 1000
 SESSION = 7

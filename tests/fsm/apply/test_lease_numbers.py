@@ -25,9 +25,9 @@ from anchor.fsm import (
     Write,
     session_id,
 )
-from tests.fsm.driver import TOKEN, TTL_MS, Driver
-from tests.fsm.entries import entry_of
 from tests.fsm.expiry_index import check_expiry_index
+from tests.support.fsm.driver import TOKEN, TTL_MS, Driver
+from tests.support.fsm.entries import entry_of
 
 CHOSEN = 2**64 - 7
 """This is -7 as the int64 that etcd clients use."""

@@ -21,9 +21,9 @@ from anchor.fsm import (
 )
 from anchor.fsm.encoding.session_records import Holder, Session, decode, encode
 from anchor.fsm.errors import MalformedStateError
-from tests.fsm.driver import TOKEN, TTL_MS, Driver
-from tests.fsm.entries import entry_of
-from tests.fsm.stores import DictStore
+from tests.support.fsm.driver import TOKEN, TTL_MS, Driver
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.stores import DictStore
 from tests.support.scale import scaled
 
 

@@ -25,8 +25,8 @@ from anchor.fsm import (
 )
 from anchor.fsm.encoding.commands import encode_write
 from anchor.fsm.encoding.session_records import CACHED_RESULT_FIELDS
-from tests.fsm.driver import TOKEN, TTL_MS, Driver
-from tests.fsm.entries import entry_of
+from tests.support.fsm.driver import TOKEN, TTL_MS, Driver
+from tests.support.fsm.entries import entry_of
 
 
 def test_a_retry_gets_the_cached_result_and_changes_nothing() -> None:

@@ -26,7 +26,7 @@ from anchor.fsm.encoding.commands import decode_transaction, fill_transaction
 from anchor.fsm.fsm_pb2 import Comparison as ComparisonMessage
 from anchor.fsm.fsm_pb2 import Operation as OperationMessage
 from anchor.fsm.fsm_pb2 import Transaction as TransactionMessage
-from tests.fsm.mvcc.support import Member
+from tests.support.fsm.mvcc import Member
 
 EQUAL, GREATER, LESS, NOT_EQUAL = Relation
 

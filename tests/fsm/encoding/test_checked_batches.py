@@ -8,8 +8,8 @@ from anchor.fsm import KeepAlive, MalformedPayloadError, Write, encode_command
 from anchor.fsm.attribution import encode_author
 from anchor.fsm.encoding import batches
 from anchor.fsm.encoding.batches import check_batch, clock_suffix, decode_batch, encode_batch
-from tests.fsm.encoding.support import variants_of
-from tests.fsm.entries import update
+from tests.support.fsm.encoding import variants_of
+from tests.support.fsm.entries import update
 
 
 @pytest.fixture(autouse=True)

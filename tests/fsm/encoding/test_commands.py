@@ -47,9 +47,9 @@ from anchor.fsm.encoding.batches import MAX_CLOCK_MS, decode_batch
 from anchor.fsm.encoding.commands import WriteOptions, decode_renewal, encode_renewal, encode_write
 from anchor.fsm.encoding.fast_path import read_varint, read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
-from tests.fsm.encoding.support import decode_and_check, read
-from tests.fsm.entries import entry_of, payload, update
-from tests.fsm.mvcc.support import transactions
+from tests.support.fsm.encoding import decode_and_check, read
+from tests.support.fsm.entries import entry_of, payload, update
+from tests.support.fsm.mvcc import transactions
 
 OPERATIONS = st.lists(st.tuples(st.binary(max_size=300), st.none() | st.binary(max_size=300)))
 NUMBERS = st.integers(0, 2**64 - 1)

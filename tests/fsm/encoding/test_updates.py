@@ -23,8 +23,8 @@ from anchor.fsm.encoding.updates import (
     plain_update_key,
     read_updates,
 )
-from tests.fsm.encoding.support import decode_and_check, variants_of
-from tests.fsm.entries import update
+from tests.support.fsm.encoding import decode_and_check, variants_of
+from tests.support.fsm.entries import update
 
 SESSION = b"s" * 16
 

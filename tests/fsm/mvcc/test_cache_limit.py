@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 from anchor.fsm import DeleteRange, StateMachine, Transaction, Write
 from anchor.fsm.queries import source
-from tests.fsm.mvcc.support import Member
+from tests.support.fsm.mvcc import Member
 
 
 def test_alternating_reads_stop_decoding_large_records_until_the_cache_shrinks(monkeypatch):

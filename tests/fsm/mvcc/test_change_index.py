@@ -8,8 +8,8 @@ from anchor.fsm import Write
 from anchor.fsm.mvcc import recent_changes
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.write_buffer import WriteBuffer
-from tests.fsm.mvcc.support import Member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.mvcc import Member
+from tests.support.fsm.stores import DictStore
 from tests.support.scale import scaled
 from tests.support.work import executed_lines
 

@@ -15,8 +15,8 @@ from anchor.fsm import (
     list_locks,
     session_id,
 )
-from tests.fsm.mvcc.revocations import apply_all, entry, purge_all
-from tests.fsm.stores import DictStore
+from tests.support.fsm.revocations import apply_all, entry, purge_all
+from tests.support.fsm.stores import DictStore
 
 LEASE, LOCK = Lifetime(session=session_id(1)), b"app/leader/1"
 

@@ -37,9 +37,9 @@ from anchor.fsm import (
 from anchor.fsm.apply import history, txn
 from anchor.fsm.encoding.records import unpack_header
 from anchor.fsm.queries import HistorySource, catch_up
-from tests.fsm.entries import BY_CLOCK, entry_of
-from tests.fsm.mvcc.support import Member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import BY_CLOCK, entry_of
+from tests.support.fsm.mvcc import Member
+from tests.support.fsm.stores import DictStore
 
 
 def test_revisions_start_when_a_leader_enables_them() -> None:

@@ -30,11 +30,11 @@ from anchor.fsm import (
     no_history_suffix,
 )
 from anchor.fsm.queries import HistorySource
-from tests.fsm.entries import BY_CLOCK, entry_of
-from tests.fsm.model import Model
-from tests.fsm.mvcc.support import KEYS, VALUES, transactions
-from tests.fsm.separation import check_separated_member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import BY_CLOCK, entry_of
+from tests.support.fsm.model import Model
+from tests.support.fsm.mvcc import KEYS, VALUES, transactions
+from tests.support.fsm.separation import check_separated_member
+from tests.support.fsm.stores import DictStore
 
 KIB = 1024
 

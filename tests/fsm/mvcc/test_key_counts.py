@@ -29,10 +29,10 @@ from anchor.fsm.mvcc.changed_keys import ChangedKeysCache
 from anchor.fsm.mvcc.weighted_keys import WeightedKeys
 from anchor.fsm.queries import HistorySource
 from anchor.node.reads import range_counter, snapshot
-from tests.fsm.counting import counter_of, finish
-from tests.fsm.driver import Driver
-from tests.fsm.mvcc.revocations import apply_all, entry
-from tests.fsm.stores import DictStore
+from tests.support.fsm.counting import counter_of, finish
+from tests.support.fsm.driver import Driver
+from tests.support.fsm.revocations import apply_all, entry
+from tests.support.fsm.stores import DictStore
 
 KEYS = [b"%c%d" % (letter, number) for letter in b"ab\xff" for number in range(40)]
 

@@ -18,8 +18,8 @@ from anchor.fsm import (
 )
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS, MIN_SCAN_KEYS
-from tests.fsm.mvcc.support import Member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.mvcc import Member
+from tests.support.fsm.stores import DictStore
 from tests.support.scale import scaled
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]

@@ -28,8 +28,8 @@ from anchor.fsm.mvcc.revision_bump import (
     unused_revision,
 )
 from anchor.raft import Entry
-from tests.fsm.entries import BY_CLOCK, entry_of
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import BY_CLOCK, entry_of
+from tests.support.fsm.stores import DictStore
 
 RESTORED = datetime(2027, 1, 1, tzinfo=UTC)
 LONG = 220_924_800_000_000  # what release 0.6.0 chose at that time

@@ -36,10 +36,10 @@ from anchor.fsm.apply.kv import MAX_PURGED_BYTES
 from anchor.fsm.encoding.session_records import AttachedKeys
 from anchor.fsm.queries import HistorySource
 from tests.fsm.expiry_index import check_expiry_index
-from tests.fsm.mvcc.revocations import KEYS, LEASE, apply_all, changes_after, entry, purge_all
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.separation import check_separated_member
-from tests.fsm.stores import DictStore
+from tests.support.fsm.purging import purging_all_sessions
+from tests.support.fsm.revocations import KEYS, LEASE, apply_all, changes_after, entry, purge_all
+from tests.support.fsm.separation import check_separated_member
+from tests.support.fsm.stores import DictStore
 
 
 def random_command(rng, revision):

@@ -36,9 +36,9 @@ from anchor.fsm.apply.batch import EntryKind
 from anchor.fsm.attribution import Stamp, decode_author
 from anchor.fsm.encoding.batches import MAX_WALL_US
 from anchor.fsm.mvcc.records import Stamps, decode_changes, history_key
-from tests.fsm.entries import entry
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.stores import DictStore, stamp_of
+from tests.support.fsm.entries import entry
+from tests.support.fsm.purging import purging_all_sessions
+from tests.support.fsm.stores import DictStore, stamp_of
 
 START = 1_800_000_000
 HOUR, YEAR = 3600, 365 * 86_400

@@ -28,8 +28,8 @@ from anchor.fsm.queries import (
 )
 from anchor.fsm.queries.selection import Selection
 from anchor.security.permissions import prefix_range, single_key_range
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import ALL, START_SECONDS, History, pages, read_all
+from tests.support.fsm.histories import ALL, START_SECONDS, History, pages, read_all
+from tests.support.fsm.purging import purging_all_sessions
 
 ROUNDS = 2000
 

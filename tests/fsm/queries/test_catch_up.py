@@ -16,9 +16,9 @@ from anchor.fsm.mvcc.records import history_key
 from anchor.fsm.queries import catch_up, old_records, quiet_spans, source
 from anchor.fsm.queries.source import HistorySource, LongSearchError
 from anchor.security.permissions import prefix_range, single_key_range
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import ALL, KEYS, History, random_command, random_ranges
 from tests.fsm.queries.watchers import Watcher, add_noise, content, restart
+from tests.support.fsm.histories import ALL, KEYS, History, random_command, random_ranges
+from tests.support.fsm.purging import purging_all_sessions
 from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 

@@ -22,8 +22,7 @@ from anchor.fsm.queries import (
     window,
 )
 from anchor.security.permissions import contains_key
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import (
+from tests.support.fsm.histories import (
     KEYS,
     History,
     random_command,
@@ -31,8 +30,9 @@ from tests.fsm.queries.histories import (
     read_all,
     run_one,
 )
-from tests.fsm.separation import misplaced_bodies
-from tests.fsm.stores import stamp_of
+from tests.support.fsm.purging import purging_all_sessions
+from tests.support.fsm.separation import misplaced_bodies
+from tests.support.fsm.stores import stamp_of
 from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 

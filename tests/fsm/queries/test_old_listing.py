@@ -18,8 +18,8 @@ from anchor.fsm import (
 from anchor.fsm.mvcc.changed_keys import STEP_CHANGES
 from anchor.fsm.queries import HistorySource, old_listing
 from anchor.fsm.queries.old_listing import follow_chains
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import KEYS, History, random_command
+from tests.support.fsm.histories import KEYS, History, random_command
+from tests.support.fsm.purging import purging_all_sessions
 from tests.support.scale import scaled
 
 

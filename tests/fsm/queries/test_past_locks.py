@@ -23,8 +23,8 @@ from anchor.fsm.queries import (
     read_differences,
     window,
 )
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import ALL, History, pages, read_all, run_one
+from tests.support.fsm.histories import ALL, History, pages, read_all, run_one
+from tests.support.fsm.purging import purging_all_sessions
 
 LOCKS = 2000
 MIDDLE = 4 + LOCKS  # a revision at which a lock is held

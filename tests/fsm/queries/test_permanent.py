@@ -25,8 +25,7 @@ from anchor.fsm.queries import (
 )
 from anchor.node.reads.history import permanent_changes
 from anchor.security.permissions import prefix_range
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import (
+from tests.support.fsm.histories import (
     ALL,
     CountingStore,
     History,
@@ -35,6 +34,7 @@ from tests.fsm.queries.histories import (
     read_all,
     run_one,
 )
+from tests.support.fsm.purging import purging_all_sessions
 from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 

@@ -10,9 +10,9 @@ from anchor.fsm import Compact, Write
 from anchor.fsm.queries import HistorySource, catch_up, quiet_spans
 from anchor.fsm.queries.quiet_spans import QuietSpans
 from anchor.security.permissions import prefix_range
-from tests.fsm.purging import purging_all_sessions
-from tests.fsm.queries.histories import ALL, History, random_command, random_ranges
 from tests.fsm.queries.watchers import Watcher, add_noise, restart
+from tests.support.fsm.histories import ALL, History, random_command, random_ranges
+from tests.support.fsm.purging import purging_all_sessions
 from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 

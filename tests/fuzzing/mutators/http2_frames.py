@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import random
 
-from tests.etcd.grpc.raw_client import CONTINUATION, DATA, END_HEADERS, HEADERS, frame
 from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES, mutate_protobuf_field
+from tests.support.etcd.grpc.raw_client import CONTINUATION, DATA, END_HEADERS, HEADERS, frame
 
 Frame = tuple[int, int, int, bytes]  # kind, flags, stream, content
 

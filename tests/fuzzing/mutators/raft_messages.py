@@ -28,9 +28,9 @@ from anchor.raft import (
 )
 from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES
-from tests.raft.harness import configuration
-from tests.raft.messages import append_entries, request_vote, timeout_now
-from tests.raft.server import Server
+from tests.support.raft.harness import configuration
+from tests.support.raft.messages import append_entries, request_vote, timeout_now
+from tests.support.raft.server import Server
 
 T = TypeVar("T")
 

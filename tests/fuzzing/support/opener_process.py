@@ -16,7 +16,7 @@ from pathlib import Path
 from anchor.fsm import StateMachine
 from anchor.storage import DataDirectory, StorageError
 from anchor.storage.log.stable import encode_snapshot
-from tests.storage.builders import NODE_ID
+from tests.support.storage.builders import NODE_ID
 
 
 def digest_of(directory: DataDirectory) -> str:

@@ -36,7 +36,7 @@ from anchor.transport import (
     requests,
 )
 from tests.fuzzing.targets.batches import FORWARDED
-from tests.raft.harness import Cluster, configuration
+from tests.support.raft.harness import Cluster, configuration
 
 HEADER = codec.header("c1u57e4", "n2", 2**63 + 5, "n1", 7)
 FILES = SnapshotManifest(

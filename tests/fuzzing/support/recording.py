@@ -13,8 +13,8 @@ from pathlib import Path
 from unittest import mock
 
 from anchor.transport import codec
-from tests.cluster.processes import Cluster, running_cluster
 from tests.fuzzing.support.recording_node import VARIABLE
+from tests.support.cluster.processes import Cluster, running_cluster
 from tests.support.waiting import eventually
 
 FLAGS = ("--snapshot-entries", "60", "--election-timeout", "600ms")

@@ -1,4 +1,4 @@
-"""The server of ``tests.api.serving`` with the fast path disabled."""
+"""The server of ``tests.support.api.serving`` with the fast path disabled."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import sys
 from typing import TYPE_CHECKING
 from unittest import mock
 
-from tests.api import serving
+from tests.support.api import serving
 
 if TYPE_CHECKING:
     from anchor.api.store import ApiStore

@@ -8,6 +8,8 @@ from tests.fuzzing.campaign import time_limit
 from tests.fuzzing.support.http_responses import parse_responses
 from tests.fuzzing.target import Finding
 
+pytestmark = pytest.mark.extended
+
 
 def test_unterminated_head_with_many_fields_is_rejected_quickly() -> None:
     """An ambiguous pattern for the space after a name would backtrack exponentially."""

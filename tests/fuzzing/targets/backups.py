@@ -27,9 +27,9 @@ from anchor.backup.file_format import (
 )
 from anchor.backup.restore import InitialMember, restore
 from anchor.storage import StorageError
-from tests.backup.samples import HEADER
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.batches import machine
+from tests.support.backup.samples import HEADER
 
 FOUNDER = InitialMember("new1", "127.0.0.1:7001", "127.0.0.1:8001", "cluster2")
 UNCHANGED, REPAIRED = b"\0", b"\1"

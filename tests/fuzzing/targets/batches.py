@@ -26,10 +26,10 @@ from anchor.fsm import (
 from anchor.fsm.commands import write_from_fields
 from anchor.fsm.encoding import batches
 from anchor.raft import Entry, EntryKind
-from tests.fsm.entries import entry_of, update
-from tests.fsm.stores import DictStore
 from tests.fuzzing.support import recording
 from tests.fuzzing.target import Target, kind_of, require
+from tests.support.fsm.entries import entry_of, update
+from tests.support.fsm.stores import DictStore
 
 TOKEN = 77
 SESSION = 1 << 20  # opened by the first entry

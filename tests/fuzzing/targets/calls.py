@@ -20,14 +20,14 @@ from anchor.transport.outbox import Outbox
 from anchor.transport.outgoing import channel as channels
 from tests.fuzzing.support.peer_messages import sample_messages
 from tests.fuzzing.target import Target, kind_of, require
-from tests.transport.harness import (
+from tests.support.transport.harness import (
     CLUSTER,
     FakeNode,
     ResponseIterator,
     incarnation_of,
     running_network,
 )
-from tests.transport.incoming.caller import Caller
+from tests.support.transport.incoming_caller import Caller
 
 METHODS = {
     "decode_append": channels.APPEND_ENTRIES,

@@ -36,8 +36,8 @@ from anchor.security.users import (
     token_record_name,
 )
 from tests.fuzzing.target import Target, kind_of, require
-from tests.security.pki import create_pki, files_in
-from tests.security.support import hello_of
+from tests.support.security.handshakes import hello_of
+from tests.support.security.pki import create_pki, files_in
 
 PERMISSIONS = Permissions((prefix_range(b"a/"),), (single_key_range(b"b"),), sees_state=True)
 KEY = b"k" * 32

@@ -13,9 +13,9 @@ from pathlib import Path
 from anchor.etcd.snapshot.bbolt import SnapshotError
 from anchor.etcd.snapshot.snapshot_pb2 import Lease, Role, User
 from anchor.security.users import IMPLIED_ROOT, Accounts
-from tests.etcd.snapshot.databases import delete, keys_of, put, restored_state, snapshot
 from tests.fuzzing.target import Target, kind_of, require
 from tests.fuzzing.targets.imports import REPAIRED, UNCHANGED, database, repair_checksums
+from tests.support.etcd.snapshot_databases import delete, keys_of, put, restored_state, snapshot
 
 _PERMISSION = Role.Permission(type="READWRITE", key=b"a", range_end=b"b")
 VALID = [

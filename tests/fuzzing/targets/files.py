@@ -22,8 +22,8 @@ from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.support.opener import Opener
 from tests.fuzzing.support.opener_process import digest_of
 from tests.fuzzing.target import Target, require
-from tests.storage import builders
-from tests.storage.builders import fill
+from tests.support.storage import builders
+from tests.support.storage.builders import fill
 
 DAMAGE_BYTES = 12
 SEEDS = 200

@@ -16,10 +16,12 @@ from hpack import Decoder, Encoder, HPACKError
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.methods import METHODS
-from tests.api.server.both_parsers import fast_request
-from tests.api.serving import Server
-from tests.etcd.compatibility.random_requests import RequestGenerator
-from tests.etcd.grpc.raw_client import (
+from tests.fuzzing.mutators.http2_frames import mutate_frame, parse
+from tests.fuzzing.target import Finding, Target, require
+from tests.fuzzing.targets.requests import exchange
+from tests.support.api.both_parsers import fast_request
+from tests.support.api.serving import Server
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -31,9 +33,7 @@ from tests.etcd.grpc.raw_client import (
     WINDOW,
     frame,
 )
-from tests.fuzzing.mutators.http2_frames import mutate_frame, parse
-from tests.fuzzing.target import Finding, Target, require
-from tests.fuzzing.targets.requests import exchange
+from tests.support.etcd.random_requests import RequestGenerator
 
 INPUTS_PER_SERVER = (
     5000  # the server is restarted after this many inputs, because its state only grows

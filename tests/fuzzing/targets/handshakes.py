@@ -16,14 +16,14 @@ from pathlib import Path
 from anchor.security.credentials import Credentials
 from anchor.transport import TransportOptions
 from anchor.transport.mtls import PeerTls
-from tests.api.server.both_parsers import fast_request
-from tests.api.serving import Server, serving, shut_down_writing
-from tests.etcd.grpc.raw_client import PREFACE, SETTINGS, frame
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
-from tests.security.pki import create_pki, files_in
-from tests.security.support import hello_of
-from tests.transport.harness import running_network
+from tests.support.api.both_parsers import fast_request
+from tests.support.api.serving import Server, serving, shut_down_writing
+from tests.support.etcd.grpc.raw_client import PREFACE, SETTINGS, frame
+from tests.support.security.handshakes import hello_of
+from tests.support.security.pki import create_pki, files_in
+from tests.support.transport.harness import running_network
 
 TIMEOUT_SECONDS = 10.0
 ALERT = 0x15

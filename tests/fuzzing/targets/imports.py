@@ -20,8 +20,8 @@ from anchor.cli.importer.readers import read_source
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.snapshot import bbolt
 from anchor.formats.text import ImportFormatError
-from tests.formats.samples import FILES
 from tests.fuzzing.target import Target, kind_of, require
+from tests.support.cli.import_samples import FILES
 
 UNCHANGED, REPAIRED = b"\0", b"\1"
 PAGE = 1024

@@ -27,11 +27,11 @@ from anchor.raft import (
 from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.mutators.raft_messages import CONFIGURATIONS, FaultyPeer
 from tests.fuzzing.target import Target, kind_of, require
-from tests.raft import invariants
-from tests.raft.disk import SimulatedDisk
-from tests.raft.harness import configuration, log_of
-from tests.raft.network import Network
-from tests.raft.server import AppliedState, Server
+from tests.support.raft import invariants
+from tests.support.raft.disk import SimulatedDisk
+from tests.support.raft.harness import configuration, log_of
+from tests.support.raft.network import Network
+from tests.support.raft.server import AppliedState, Server
 
 MAX_SENT = 20
 TERMS = [1, 1, 2, 2, 3]  # of the initial log

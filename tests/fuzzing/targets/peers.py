@@ -24,8 +24,13 @@ from anchor.http2.grpc_framing import (
 )
 from anchor.transport import TransportOptions, codec
 from anchor.transport.outgoing import channel as channels
-from tests.api.serving import shut_down_writing
-from tests.etcd.grpc.raw_client import (
+from tests.fuzzing.mutators.http2_frames import mutate_frame
+from tests.fuzzing.support.peer_messages import sample_messages
+from tests.fuzzing.target import Target, kind_of, require
+from tests.fuzzing.targets.calls import METHODS, TracebackCollector, collecting_tracebacks
+from tests.fuzzing.targets.grpc_api import labels_of_frames
+from tests.support.api.serving import shut_down_writing
+from tests.support.etcd.grpc.raw_client import (
     DATA,
     END_HEADERS,
     END_STREAM,
@@ -38,14 +43,9 @@ from tests.etcd.grpc.raw_client import (
     WINDOW,
     frame,
 )
-from tests.fuzzing.mutators.http2_frames import mutate_frame
-from tests.fuzzing.support.peer_messages import sample_messages
-from tests.fuzzing.target import Target, kind_of, require
-from tests.fuzzing.targets.calls import METHODS, TracebackCollector, collecting_tracebacks
-from tests.fuzzing.targets.grpc_api import labels_of_frames
-from tests.http2.messages import with_prefix
-from tests.transport.harness import CLUSTER, incarnation_of, running_network
-from tests.transport.incoming.caller import Caller
+from tests.support.transport.grpc_messages import with_prefix
+from tests.support.transport.harness import CLUSTER, incarnation_of, running_network
+from tests.support.transport.incoming_caller import Caller
 
 AS_REQUEST, AS_RESPONSE = b"\0", b"\1"
 TIMEOUT_SECONDS = 5.0

@@ -18,11 +18,11 @@ from anchor.raft import Configuration, Entry, EntryKind, HardState
 from anchor.storage import SnapshotManifest, StorageError, checked_file
 from anchor.storage.log import stable
 from anchor.storage.snapshot_manifest import _checksum, decode_manifest
-from tests.backup.samples import HEADER
-from tests.fsm.stores import DictStore
 from tests.fuzzing.target import Target, kind_of
 from tests.fuzzing.targets.batches import machine
-from tests.storage.builders import configuration, snapshot
+from tests.support.backup.samples import HEADER
+from tests.support.fsm.stores import DictStore
+from tests.support.storage.builders import configuration, snapshot
 
 MANIFEST = SnapshotManifest("c", snapshot(9), (checked_file("000009.sst", 99, "5" * 64),)).encode()
 

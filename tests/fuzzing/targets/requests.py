@@ -13,11 +13,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.api.http.samples import FIELDS, LINES
-from tests.api.server.both_parsers import SAME_ON_BOTH, fast_request, request
-from tests.api.serving import Client, Server, serving
 from tests.fuzzing.support.http_responses import Response, parse_responses
 from tests.fuzzing.target import Target, require
+from tests.support.api.both_parsers import SAME_ON_BOTH, fast_request, request
+from tests.support.api.http_samples import FIELDS, LINES
+from tests.support.api.serving import Client, Server, serving
 
 TIMEOUT_SECONDS = 20.0
 PAUSE_SECONDS = 0.002

@@ -26,12 +26,12 @@ from anchor.api.kv import queries
 from anchor.api.limits import Limits
 from anchor.reports import load_test as bench
 from anchor.security.access_policy import NO_CALLER, current_caller
-from tests.api.auth.secured_app import TABLE, SecuredApp
-from tests.api.stores import running_store
-from tests.api.users import as_plain_node
 from tests.fuzzing.support.http_responses import Response
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.calls import TracebackCollector, collecting_tracebacks
+from tests.support.api.secured_app import TABLE, SecuredApp
+from tests.support.api.stores import running_store
+from tests.support.api.users import as_plain_node
 
 CALLERS = ["", "admin", "writer", "nobody"]
 MAX_CHUNKS = 1000

@@ -21,8 +21,8 @@ from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.support.opener import Opener
 from tests.fuzzing.target import Target, require
 from tests.fuzzing.targets.files import DAMAGE_BYTES, SEEDS, DamagedDirectories, Original
-from tests.storage import builders
-from tests.storage.builders import fill
+from tests.support.storage import builders
+from tests.support.storage.builders import fill
 
 
 class DamagedSnapshots(DamagedDirectories):

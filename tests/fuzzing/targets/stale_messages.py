@@ -2,8 +2,8 @@
 
 A member trusts its leader and its voters, so some forged messages do change its state. But it must
 ignore a response from another epoch, a leader of an old term, and a vote from a non-member. These
-are injected into ``tests.raft.simulation`` along with its other faults. All its invariants must
-hold, and the members must converge.
+are injected into ``tests.support.raft.simulation`` along with its other faults. All its invariants
+must hold, and the members must converge.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from anchor.raft import (
 from tests.fuzzing.mutators.choices import Choices
 from tests.fuzzing.mutators.raft_messages import FaultyPeer
 from tests.fuzzing.target import Target
-from tests.raft.invariants import Checker
-from tests.raft.server import Server
-from tests.raft.simulation import IDS, Simulation
+from tests.support.raft.invariants import Checker
+from tests.support.raft.server import Server
+from tests.support.raft.simulation import IDS, Simulation
 
 NON_MEMBER = "stranger"
 MESSAGE_BYTES = 60

@@ -189,7 +189,7 @@ HISTORY = (
         "used, allowed = allowed, find_allowed()",
         "used = allowed",
         Tested(
-            "tests/api/history/test_permissions.py"
+            "tests/api/kv/history/test_permissions.py"
             "::test_a_permission_that_is_revoked_during_the_read_applies_to_it"
         ),
     ),
@@ -208,7 +208,7 @@ HISTORY = (
         "self._check(unread, oldest)",
         "self._check(unread, 0)",
         Tested(
-            "tests/api/history/test_routes.py"
+            "tests/api/kv/history/test_routes.py"
             "::test_a_compaction_fails_only_the_pages_that_would_miss_changes"
         ),
     ),

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant, Tested
 
-_UNDO, _REVERT = "tests/cli/planned_writes/test_undo.py", "tests/cli/planned_writes/test_revert.py"
+_UNDO, _REVERT = (
+    "tests/cli/commands/changes/test_undo.py",
+    "tests/cli/commands/changes/test_revert.py",
+)
 
 UNDO = (
     Mutant(

@@ -8,7 +8,7 @@ from typing import Any
 from anchor.node.detectors.black_holes import LEADERLESS_TIMEOUTS, BlackHoleGuard
 from anchor.node.events import Events
 from anchor.raft import Role
-from tests.replica.replicas import World
+from tests.support.node.replicas import World
 
 
 class Guarded:

@@ -9,9 +9,9 @@ import pytest
 from anchor.node.detectors.failure_detection import LeaderProbe
 from anchor.raft import Options, RequestVote, Role
 from anchor.transport import ProbeResult
-from tests.raft.harness import followers_of_n1
-from tests.raft.messages import sent
-from tests.raft.network import between
+from tests.support.raft.harness import followers_of_n1
+from tests.support.raft.messages import sent
+from tests.support.raft.network import between
 
 HEARTBEAT, TIMEOUT = 5, 25  # ticks, as with the default flags
 

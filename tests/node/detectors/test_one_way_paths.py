@@ -6,7 +6,7 @@ import pytest
 
 from anchor.node.detectors.one_way_paths import RETRY_TIMEOUTS, OneWayGuard
 from anchor.node.events import Events
-from tests.replica.replicas import World
+from tests.support.node.replicas import World
 
 
 def guarded_leader(lost):

@@ -20,7 +20,7 @@ from anchor.node.diskspace.reclaim import CHECK_SECONDS, SpaceReclaimer
 from anchor.raft import Entry, EntryKind
 from anchor.storage import DataDirectory
 from anchor.storage.state.blobs import GarbagePolicy
-from tests.node.snapshots.harness import Member
+from tests.support.node.snapshot_harness import Member
 
 VALUE_BYTES = 128 << 10
 KEYS = 16

@@ -8,9 +8,9 @@ import pytest
 
 from anchor.fsm import encode_put
 from anchor.storage import CorruptionError, DiskFullError, rocks
-from tests.cluster.harness.small_disk import small_disk
 from tests.node.diskspace.reclaiming import DATA_BYTES, VALUE_BYTES, Node
-from tests.storage.builders import opened
+from tests.support.cluster.small_disk import small_disk
+from tests.support.storage.builders import opened
 
 pytestmark = pytest.mark.system  # RocksDB pauses for a second after each failure.
 

@@ -20,7 +20,7 @@ from anchor.node.inspection import Report
 from anchor.raft import FreeSpace
 from anchor.replica import auto_compaction
 from anchor.replica.errors import NoLeader
-from tests.replica.replicas import IDS, TICK_MS, Client, World, delete, put, submit
+from tests.support.node.replicas import IDS, TICK_MS, Client, World, delete, put, submit
 
 # Spare bytes, beside a history of about 12,000 bytes.
 ROOMY, TIGHT, FULL, OVERFULL = 1_000_000, 2000, -15_000, -50_000

@@ -14,8 +14,8 @@ from anchor.node.diskspace.monitor import DiskSpaceMonitor
 from anchor.node.diskspace.quota_reserve import IN_FLIGHT_SECONDS, QuotaReserve
 from anchor.node.events import Events
 from anchor.storage import RocksState
-from tests.fsm.entries import entry_of
-from tests.storage.builders import with_protocol
+from tests.support.fsm.entries import entry_of
+from tests.support.storage.builders import with_protocol
 
 MIB = 1 << 20
 QUOTA_BYTES = 8 * MIB

@@ -28,7 +28,7 @@ from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.storage.rocks import MIN_MERGED_TABLES
 from anchor.storage.state import blobs
 from tests.node.diskspace.reclaiming import DATA_BYTES, KEYS, VALUE_BYTES, Node
-from tests.storage.builders import opened, with_protocol
+from tests.support.storage.builders import opened, with_protocol
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from anchor.transport import (
     TransportError,
     Unreachable,
 )
-from tests.replica.replicas import IDS, World
+from tests.support.node.replicas import IDS, World
 
 NEW = Identification("n4", 44, "", "host:4", "host:14", "", newest_protocol=NEWEST_PROTOCOL)
 

@@ -27,7 +27,7 @@ from anchor.transport import (
     Unreachable,
     requests,
 )
-from tests.replica.replicas import IDS, World
+from tests.support.node.replicas import IDS, World
 
 INCARNATIONS = {"n1": 11, "n2": 22, "n3": 33}
 

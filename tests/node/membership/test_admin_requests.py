@@ -31,7 +31,7 @@ from tests.node.membership.harness import (
     run_during,
     soon,
 )
-from tests.replica.replicas import IDS, World
+from tests.support.node.replicas import IDS, World
 
 ALL_TARGETS = [TargetMember(i, f"{i}:1") for i in IDS]
 N4 = TargetMember("n4", "host:4")

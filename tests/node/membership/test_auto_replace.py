@@ -12,7 +12,7 @@ from anchor.node.membership.membership import Membership
 from anchor.raft import Member
 from anchor.transport import Identification, JoinRequest, JoinResponse, Unreachable
 from tests.node.membership.harness import membership_of, run_during
-from tests.replica.replicas import IDS, World, put
+from tests.support.node.replicas import IDS, World, put
 
 DISKS = {"n1": 11, "n2": 22, "n3": 33}
 NEW_DISK = 34

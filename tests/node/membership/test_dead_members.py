@@ -22,8 +22,8 @@ from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadat
 from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
 from tests.node.membership.harness import membership_of, run_during
-from tests.replica.replicas import IDS, World
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.node.replicas import IDS, World
+from tests.support.storage.memory_log import MemoryLog
 
 DEAD_SECONDS = 600.0
 POLL_SECONDS = 10.0

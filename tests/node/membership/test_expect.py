@@ -28,8 +28,8 @@ from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
-from tests.storage.log.memory_log import MemoryLog
 from tests.support.scale import scaled
+from tests.support.storage.memory_log import MemoryLog
 
 
 def node(name: str, *view: str, cluster: str = "", incarnation: int = 1) -> Identification:

@@ -15,7 +15,7 @@ from anchor.node.dependencies import JoinOptions
 from anchor.node.membership.bootstrap_state import BootstrapState
 from anchor.raft import Member, NotReady, Raft
 from anchor.storage import DataDirectory
-from tests.raft.harness import Cluster
+from tests.support.raft.harness import Cluster
 
 
 @pytest.fixture

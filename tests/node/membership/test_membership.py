@@ -23,8 +23,8 @@ from tests.node.membership.harness import (
     run_during,
     soon,
 )
-from tests.replica.replicas import IDS, World
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.node.replicas import IDS, World
+from tests.support.storage.memory_log import MemoryLog
 
 
 def test_added_node_is_a_learner_marked_for_promotion() -> None:

@@ -23,7 +23,7 @@ from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
 from anchor.storage import DataDirectory
 from anchor.transport import Claim, Identification
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.storage.memory_log import MemoryLog
 
 OTHER_CLUSTER = "c0ffee"
 LOST_INCARNATION = 99  # the incarnation of the previous disk

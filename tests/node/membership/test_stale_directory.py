@@ -24,7 +24,7 @@ from anchor.raft import AckedState, Configuration, Entry, EntryKind, HardState, 
 from anchor.settings import Settings
 from anchor.storage import DataDirectory, StorageError
 from anchor.transport import Identification, Unreachable
-from tests.storage.builders import entries
+from tests.support.storage.builders import entries
 from tests.support.waiting import run_until
 
 TERM, LAST_INDEX = 3, 10

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.node.membership.harness import membership_of, run_during
-from tests.replica.replicas import World
+from tests.support.node.replicas import World
 
 
 def successor(world, round_trips):

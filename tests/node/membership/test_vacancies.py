@@ -8,7 +8,7 @@ from anchor.node.membership.promotion import promotable
 from anchor.replica.errors import MembershipError
 from anchor.transport import TargetMember
 from tests.node.membership.harness import NEW, join_request, membership_of, run_during, soon
-from tests.replica.replicas import World
+from tests.support.node.replicas import World
 
 
 def test_a_vacancy_outlasts_the_leader_until_an_operator_confirms_the_removal():

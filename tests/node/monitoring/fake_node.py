@@ -16,7 +16,7 @@ from anchor.node.monitoring.metrics import Family, collect_metrics
 from anchor.node.monitoring.stats import NodeStats
 from anchor.raft import Configuration
 from anchor.storage.log.rocks_log import LogSizes
-from tests.replica.replicas import DictStore, World
+from tests.support.node.replicas import DictStore, World
 
 
 class FakeNode:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from anchor.node.monitoring.apply_stall import MIN_STALL_SECONDS, ApplyStall
 from anchor.replica.errors import CommitUnknown, Stalled, StalledWrite
-from tests.replica.replicas import Client, World, put
+from tests.support.node.replicas import Client, World, put
 
 STEP_SECONDS = 0.125
 

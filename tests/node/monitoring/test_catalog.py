@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from anchor.node.monitoring.metric_definitions import METRICS, SECTIONS
 from anchor.node.recorders.timing import Histogram
-from tests.diagnostics.doctor.reports import witness_field
 from tests.node.monitoring.fake_node import FakeNode
+from tests.support.diagnostics.doctor_reports import witness_field
 
 
 def test_node_exports_every_metric_that_is_not_the_apis() -> None:

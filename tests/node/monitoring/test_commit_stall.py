@@ -7,7 +7,7 @@ import pytest
 from anchor.node.monitoring.health import is_up_to_date
 from anchor.raft import FreeSpace
 from tests.node.monitoring.fake_node import FakeNode
-from tests.replica.replicas import TICK_MS, put
+from tests.support.node.replicas import TICK_MS, put
 
 STALLED = [("commit", "not_ready")]
 

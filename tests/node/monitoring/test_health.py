@@ -13,9 +13,9 @@ from anchor.node.consistency import Consistency
 from anchor.node.monitoring.stats import MAX_ROUND_SECONDS, ApplyLag, NodeStats
 from anchor.raft import Configuration, Member, Role
 from anchor.settings import VERSION
-from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
 from tests.node.monitoring.fake_node import FakeNode
 from tests.support.clock import Clock
+from tests.support.etcd.nodes import TIMEOUT_SECONDS, running_node
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from anchor.node.reads.context import PAGE_SLOTS, ReadContext
 from anchor.node.reads.downloads import MAX_BACKUPS
 from anchor.node.reads.listing import PAGE_BYTES, ReadPosition, page_of
 from anchor.replica.errors import Overloaded, Stopping
-from tests.api.stores import running_store
+from tests.support.api.stores import running_store
 from tests.support.waiting import run_until
 
 NOW = Consistency.STALE, 5.0

@@ -10,7 +10,7 @@ from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.node.reads.snapshot import ReadSnapshot
 from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
-from tests.fsm.mvcc.revocations import entry
+from tests.support.fsm.revocations import entry
 
 VALUES = {revision: b"%d" % revision * MIN_SEPARATED_BYTES for revision in (2, 3, 4)}
 

@@ -13,7 +13,7 @@ from anchor.node.reads.context import ReadContext
 from anchor.node.requests import cancellation
 from anchor.node.requests.request import Read, Txn, WriteKey, wait_for
 from anchor.replica.errors import CommitUnknown, Rejection, RequestTimeout
-from tests.etcd.nodes import TIMEOUT_SECONDS, running_node
+from tests.support.etcd.nodes import TIMEOUT_SECONDS, running_node
 from tests.support.waiting import run_until
 
 GONE = SimpleNamespace(has_cancelled=lambda **_: True)

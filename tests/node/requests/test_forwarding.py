@@ -24,7 +24,7 @@ from anchor.replica.errors import PermissionsChanged
 from anchor.replica.replica import Replica
 from anchor.replica.writes import PendingBatch
 from anchor.transport import ForwardRequest, ForwardResponse, Transport, TransportError
-from tests.replica.replicas import World, change_permissions, world_with_permissions
+from tests.support.node.replicas import World, change_permissions, world_with_permissions
 
 
 class Leader:

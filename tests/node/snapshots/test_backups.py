@@ -14,8 +14,8 @@ from anchor.backup.file_format import BackupReader
 from anchor.node.reads.downloads import MAX_BACKUPS, Downloads
 from anchor.replica.errors import NoLeader, Overloaded, Stopping
 from anchor.storage import DataDirectory
-from tests.storage.builders import opened
-from tests.storage.snapshots.support import grow
+from tests.support.storage.builders import opened
+from tests.support.storage.snapshots import grow
 
 
 @contextmanager

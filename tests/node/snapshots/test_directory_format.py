@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from anchor.node.snapshots.receiving import IncomingSnapshot
-from tests.storage.builders import as_after_a_crash, opened
-from tests.storage.old_formats import bootstrap, each_protocol, stored_format
+from tests.support.storage.builders import as_after_a_crash, opened
+from tests.support.storage.old_formats import bootstrap, each_protocol, stored_format
 
 
 @pytest.mark.costly

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from anchor.raft import Ready
 from anchor.replica.errors import CommitUnknown
-from tests.replica.replicas import Client, DictStore, World, put
+from tests.support.node.replicas import Client, DictStore, World, put
 
 
 class Node:

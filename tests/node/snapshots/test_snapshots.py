@@ -19,10 +19,10 @@ from anchor.raft import HardState
 from anchor.replica.errors import Stopping
 from anchor.storage import DiskFullError, rocks
 from anchor.storage.log import rocks_log
-from tests.node.snapshots.harness import Member
-from tests.storage.builders import opened
-from tests.storage.snapshots.support import copy_snapshot as copied
-from tests.storage.snapshots.support import grow
+from tests.support.node.snapshot_harness import Member
+from tests.support.storage.builders import opened
+from tests.support.storage.snapshots import copy_snapshot as copied
+from tests.support.storage.snapshots import grow
 from tests.support.waiting import run_until
 
 

@@ -47,8 +47,8 @@ from anchor.transport import (
     Transport,
     Unreachable,
 )
-from tests.storage.builders import configuration, opened
-from tests.storage.snapshots.support import CrashRecorder, grow, join
+from tests.support.storage.builders import configuration, opened
+from tests.support.storage.snapshots import CrashRecorder, grow, join
 from tests.support.waiting import run_until
 
 CHUNK_BYTES = 4000

@@ -13,8 +13,8 @@ from anchor.fsm import StateMachine, Write, no_history_suffix
 from anchor.fsm.bodies import MIN_SEPARATED_BYTES
 from anchor.node.watch.fan_out import WatchHub, WatchScope
 from anchor.replica.errors import Compacted, Stopping
-from tests.fsm.entries import entry_of
-from tests.fsm.stores import DictStore
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.stores import DictStore
 
 ALL = WatchScope(b"k", is_prefix=True)
 

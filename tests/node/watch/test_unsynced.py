@@ -10,7 +10,7 @@ from anchor.fsm import KEY_PREFIX, encode_put
 from anchor.node.watch.fan_out import WatchScope
 from anchor.node.watch.unsynced import ChunkCache
 from anchor.replica.errors import NoLeader, Stopping
-from tests.api.stores import NodeStore, running_store
+from tests.support.api.stores import NodeStore, running_store
 
 
 @pytest.fixture

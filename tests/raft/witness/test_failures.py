@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.raft import FreeSpace, NoSpace, Role, WitnessState
-from tests.raft.witness.harness import CHECK, TIMEOUT, WitnessCluster
+from tests.support.raft.witness_harness import CHECK, TIMEOUT, WitnessCluster
 
 
 @pytest.fixture

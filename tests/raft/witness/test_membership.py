@@ -15,8 +15,8 @@ from anchor.raft import (
     WitnessRecord,
     WitnessState,
 )
-from tests.raft.harness import configuration
-from tests.raft.witness.harness import TIMEOUT, WitnessCluster, witnessed
+from tests.support.raft.harness import configuration
+from tests.support.raft.witness_harness import TIMEOUT, WitnessCluster, witnessed
 
 SECOND = Witness("w2", "/elsewhere")
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from anchor.raft import WitnessRecord, WitnessState
-from tests.raft.witness.harness import CHECK, TIMEOUT, WITNESS, WitnessCluster
+from tests.support.raft.witness_harness import CHECK, TIMEOUT, WITNESS, WitnessCluster
 
 RECORD = WitnessRecord("w", "c", 3, 4, "a", (4, 9), (("a", 2**64 - 1),))
 ENCODED = (

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from anchor.raft import Role, WitnessRecord
-from tests.raft.network import between
-from tests.raft.witness.harness import REQUEST_TIMEOUT, TIMEOUT, WitnessCluster
+from tests.support.raft.network import between
+from tests.support.raft.witness_harness import REQUEST_TIMEOUT, TIMEOUT, WitnessCluster
 
 
 @pytest.fixture

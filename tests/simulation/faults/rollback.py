@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar
 
-from tests.raft.invariants import require
 from tests.simulation.faults.basic import Fault
 from tests.simulation.faults.lost_disk import SETTLE_MS, is_expendable, replace_disk
+from tests.support.raft.invariants import require
 
 if TYPE_CHECKING:
     import random

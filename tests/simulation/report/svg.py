@@ -22,7 +22,6 @@ from anchor.raft import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from tests.linearizability.report.labels import describe_request, describe_result
 from tests.simulation.report.labels import shorten
 from tests.simulation.report.svg_layout import (
     CHARACTER_WIDTH,
@@ -35,6 +34,7 @@ from tests.simulation.report.svg_layout import (
 )
 from tests.simulation.report.timeline import Annotation, Arrow, NodeState, Timeline
 from tests.simulation.world.trace import EventKind
+from tests.support.linearizability.report.labels import describe_request, describe_result
 
 # All in pixels.
 MARGIN = 80  # for the time labels

@@ -6,8 +6,8 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from math import inf, log2
 
-from tests.linearizability import Operation
 from tests.simulation.report.timeline import Timeline
+from tests.support.linearizability import Operation
 
 TOP = 76  # space for the node names
 ROW = 15

@@ -10,7 +10,6 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.raft.invariants import require
 from tests.simulation.__main__ import parse_arguments, reduction_of
 from tests.simulation.faults.basic import LEADER, Crash, Fault, Pause
 from tests.simulation.plan import Plan
@@ -22,6 +21,7 @@ from tests.simulation.report.timeline import timeline_of
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.simulation import Simulation
 from tests.simulation.world.cluster import Cluster
+from tests.support.raft.invariants import require
 
 
 @dataclass(frozen=True, slots=True)

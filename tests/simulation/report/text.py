@@ -18,9 +18,9 @@ from itertools import groupby
 from math import inf
 from typing import NamedTuple
 
-from tests.linearizability.report.labels import describe_request, describe_result
 from tests.simulation.report.labels import shorten
 from tests.simulation.report.timeline import Arrow, NodeState, Timeline
+from tests.support.linearizability.report.labels import describe_request, describe_result
 
 COLUMN_WIDTH = 7
 LATE_MS = 100.0  # a slower message gets a second line at its arrival time

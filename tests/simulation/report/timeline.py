@@ -18,8 +18,8 @@ from tests.simulation.world.trace import Event, EventKind, ProcessEvent
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from tests.linearizability import Operation
     from tests.simulation.simulation import Simulation
+    from tests.support.linearizability import Operation
 
 MAX_STEPS = 60
 

@@ -29,8 +29,6 @@ from pathlib import Path
 from typing import Any
 
 from anchor.raft import Configuration, RequestVote, Role
-from tests.linearizability import Kind, Operation
-from tests.raft.invariants import require
 from tests.simulation.plan import Plan
 from tests.simulation.report.explain import render_diagrams
 from tests.simulation.report.svg import render_svg
@@ -42,6 +40,8 @@ from tests.simulation.workloads.watches import Watcher, WatchStream
 from tests.simulation.world.cluster import make_rng
 from tests.simulation.world.node import Node
 from tests.simulation.world.trace import EventKind
+from tests.support.linearizability import Kind, Operation
+from tests.support.raft.invariants import require
 
 CAMPAIGN_INTERVAL_MS = 100.0
 MAX_STEPS = 150  # in a diagram

@@ -6,10 +6,10 @@ import pytest
 
 from anchor.fsm.encoding.batches import decode_batch
 from anchor.raft import EntryKind
-from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
 from tests.simulation.workloads.requests import Deduplication
 from tests.simulation.world.node import Node
+from tests.support.linearizability import Outcome
 from tests.support.scale import scaled
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import Scenario, ScriptedClient, scripted
 from tests.simulation.world.node import LATENCY_KNOWN_MS
+from tests.support.linearizability import Outcome
 from tests.support.scale import scaled
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import Scenario, scripted
 from tests.simulation.world.disk import WRITES_PER_FLUSH
 from tests.simulation.world.node import Node
+from tests.support.linearizability import Outcome
 from tests.support.scale import scaled
 
 SEEDS = pytest.mark.parametrize("seed", range(scaled(3)))

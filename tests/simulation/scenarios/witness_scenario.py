@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 
-from tests.linearizability import Outcome
 from tests.simulation.scenarios.scenario import scripted
 from tests.simulation.workloads.requests import Deduplication
 from tests.simulation.world.witness import FIRST_LOCATION, WitnessConditions
+from tests.support.linearizability import Outcome
 
 FAILOVER_MS = 5000.0
 LONG_MS = 6000.0  # longer than any timeout, and than the interval between checks of the record

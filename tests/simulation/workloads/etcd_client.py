@@ -19,9 +19,6 @@ from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import KeyValue
 from anchor.replica.errors import CommitUnknown, Overloaded
 from anchor.replica.writes import Pending
-from tests.fsm.model import Model
-from tests.linearizability import Kind, Operation, Outcome
-from tests.raft.invariants import require
 from tests.simulation.plan import Plan
 from tests.simulation.workloads.kv_client import Client
 from tests.simulation.workloads.requests import (
@@ -35,6 +32,9 @@ from tests.simulation.workloads.requests import (
 from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.etcd_store import call_service
 from tests.simulation.world.node import Node
+from tests.support.fsm.model import Model
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.raft.invariants import require
 
 FIRST_KEY, END = b"k", b"l"  # the range that contains all client keys
 RANGE_RATIO = 0.3  # fraction of reads that cover all keys

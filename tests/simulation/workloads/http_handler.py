@@ -37,10 +37,10 @@ from anchor.fsm import (
 from anchor.node.consistency import Consistency
 from anchor.node.reads.session_keys import SessionKeys
 from anchor.replica.errors import NodeError, NoLeader
-from tests.raft.invariants import require
 from tests.simulation.workloads.http_stream import read_queue, state_of
 from tests.simulation.world.etcd_store import machine_store
 from tests.simulation.world.node import Node
+from tests.support.raft.invariants import require
 
 REQUEST_TIMEOUT_MS = 2500.0
 MAX_SESSIONS = 100

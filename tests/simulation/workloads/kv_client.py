@@ -13,8 +13,6 @@ from math import inf
 
 from anchor.fsm import OpenSession, Result, SessionResult, Status, encode_command
 from anchor.replica.errors import CommitUnknown, NodeError
-from tests.linearizability import Kind, Operation, Outcome
-from tests.raft.invariants import require
 from tests.simulation.plan import Plan
 from tests.simulation.workloads.requests import (
     Caller,
@@ -29,6 +27,8 @@ from tests.simulation.workloads.requests import (
 from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.network import LOCAL_LATENCY_MS
 from tests.simulation.world.node import Node
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.raft.invariants import require
 
 REQUEST_TIMEOUT_MS = 2500.0  # server side
 CLIENT_TIMEOUTS_MS = (400.0, 1500.0, 4000.0)  # some clients retry before the node times out

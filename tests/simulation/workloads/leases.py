@@ -9,12 +9,12 @@ from typing import Any
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.service import EtcdService
-from tests.raft.invariants import require
 from tests.simulation.plan import Plan
 from tests.simulation.workloads.ttl import SECOND_MS, TtlHolder
 from tests.simulation.world.cluster import Cluster
 from tests.simulation.world.etcd_store import call_service
 from tests.simulation.world.node import Node
+from tests.support.raft.invariants import require
 
 
 class LeaseHolder(TtlHolder):

@@ -22,12 +22,12 @@ from anchor.client.core.retry import RetryingCaller
 from anchor.client.errors import ClientError, Locked
 from anchor.client.http.endpoints import Endpoints
 from anchor.client.http.pool import ConnectionPool
-from tests.raft.invariants import require
 from tests.simulation.plan import DRIFT, Plan
 from tests.simulation.reference import Reference
 from tests.simulation.workloads.http_transport import SimulatedConnections
 from tests.simulation.workloads.process import Process, Signal
 from tests.simulation.world.cluster import Cluster
+from tests.support.raft.invariants import require
 
 LOCK_NAME = b"l"
 CALL_TIMEOUT_SECONDS = 3.0

@@ -34,10 +34,10 @@ from anchor.fsm import (
 from anchor.fsm.encoding.commands import encode_write
 from anchor.node.consistency import Consistency
 from anchor.replica.writes import Pending
-from tests.linearizability import Kind, Operation, Outcome
-from tests.raft.invariants import require
 from tests.simulation.world.etcd_store import machine_store
 from tests.simulation.world.node import Node
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.raft.invariants import require
 
 
 class Deduplication(Enum):

@@ -12,9 +12,9 @@ from email.utils import formatdate
 from anchor.client.core.operations import Operations
 from anchor.client.ticks.protocol import TickProtocol
 from anchor.client.ticks.schedule import Interval
-from tests.raft.invariants import require
 from tests.simulation.workloads.http_transport import SimulatedConnections
 from tests.simulation.workloads.process import Process
+from tests.support.raft.invariants import require
 
 PERIOD_MS = 250
 START_MS = 1_800_000_000_000

@@ -23,19 +23,19 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.fsm.encoding.commands import encode_write
-from tests.linearizability import Kind, Operation, Outcome
-from tests.raft.invariants import require
 from tests.simulation.world.network import LOCAL_LATENCY_MS
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.raft.invariants import require
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
     from anchor.fsm import Command, KeyValue
-    from tests.fsm.model import Model
     from tests.simulation.plan import Plan
     from tests.simulation.world.cluster import Cluster
     from tests.simulation.world.node import Node
+    from tests.support.fsm.model import Model
 
 SECOND_MS = 1000
 GRACE_MS = 3000

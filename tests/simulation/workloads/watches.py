@@ -16,8 +16,8 @@ from anchor.fsm import KEY_PREFIX, RevokedChanges
 from anchor.node.watch.fan_out import WatchScope, watched_range
 from anchor.node.watch.paged_payload import PageCache, PagedPayload
 from anchor.replica.errors import Compacted, NodeError
-from tests.raft.invariants import require
 from tests.simulation.world.network import LOCAL_LATENCY_MS
+from tests.support.raft.invariants import require
 
 if TYPE_CHECKING:
     import random

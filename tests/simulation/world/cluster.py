@@ -7,8 +7,17 @@ from collections.abc import Callable, Iterable, Sequence
 
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Message, Options, Ready, Witness
-from tests.fsm.separation import misplaced_bodies
-from tests.raft.invariants import (
+from tests.simulation.checkers import PromotionSafety
+from tests.simulation.faults.triggers import Trigger, predicate_for
+from tests.simulation.reference import Reference
+from tests.simulation.witness_checks import CommittedWithWitness, WitnessSafety
+from tests.simulation.world.network import Network
+from tests.simulation.world.node import TICK_MS, Node
+from tests.simulation.world.scheduler import Scheduler
+from tests.simulation.world.trace import Trace
+from tests.simulation.world.witness import WitnessStorage
+from tests.support.fsm.separation import misplaced_bodies
+from tests.support.raft.invariants import (
     Checker,
     ConfigurationSafety,
     DurableBeforeSend,
@@ -19,15 +28,6 @@ from tests.raft.invariants import (
     MonotonicState,
     require,
 )
-from tests.simulation.checkers import PromotionSafety
-from tests.simulation.faults.triggers import Trigger, predicate_for
-from tests.simulation.reference import Reference
-from tests.simulation.witness_checks import CommittedWithWitness, WitnessSafety
-from tests.simulation.world.network import Network
-from tests.simulation.world.node import TICK_MS, Node
-from tests.simulation.world.scheduler import Scheduler
-from tests.simulation.world.trace import Trace
-from tests.simulation.world.witness import WitnessStorage
 
 ENTRIES_PER_BODY_CHECK = 50  # the check reads the whole state
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from anchor.fsm.encoding.records import CONFIGURATION_KEY
 from anchor.raft import Entry, HardState, Ready, SnapshotMetadata, WitnessRecord
 from anchor.storage.state.separation import allows_separation
-from tests.fsm.stores import DictStore
-from tests.raft.disk import SimulatedDisk, Write
+from tests.support.fsm.stores import DictStore
+from tests.support.raft.disk import SimulatedDisk, Write
 
 SNAPSHOTS_KEPT = 2
 WRITES_PER_FLUSH = 5  # odd, so that flushes also fall between two related writes

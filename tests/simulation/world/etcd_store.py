@@ -20,9 +20,9 @@ from anchor.node.reads.caches import ReadCaches
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.requests.request import WriteKey
 from anchor.replica.errors import NodeError, Removed, UpgradeInProgress
-from tests.fsm.counting import counter_of, finish
 from tests.simulation.world.node import TICK_MS
 from tests.simulation.world.old_release import HISTORY_PROTOCOL
+from tests.support.fsm.counting import counter_of, finish
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

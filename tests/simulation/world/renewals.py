@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 from anchor.event_loop.request_trace import current_requester
 from anchor.fsm import SessionResult, Status
 from anchor.replica.errors import NodeError
-from tests.raft.invariants import require
+from tests.support.raft.invariants import require
 
 if TYPE_CHECKING:
     from anchor.event_loop.request_trace import Requester

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, cast
 from anchor.node.membership.corruption_check import CorruptionCheck
 from anchor.raft import Role
 from anchor.transport import CompareDigest
-from tests.raft.invariants import require
+from tests.support.raft.invariants import require
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

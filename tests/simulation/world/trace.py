@@ -12,8 +12,8 @@ from enum import Enum
 from typing import NamedTuple
 
 from anchor.raft import Message, Role
-from tests.linearizability import Operation
 from tests.simulation.world.scheduler import Scheduler
+from tests.support.linearizability import Operation
 
 MAX_EVENTS = 20_000
 

@@ -14,9 +14,9 @@ from operator import methodcaller
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.raft import Witness, WitnessRecord
-from tests.raft.invariants import require
 from tests.simulation.world.identity import CLUSTER_ID
 from tests.simulation.world.scheduler import Overridable
+from tests.support.raft.invariants import require
 
 if TYPE_CHECKING:
     import random

@@ -13,8 +13,8 @@ from anchor.client import Client, ClientError
 from anchor.fsm import KEY_PREFIX, decode_value
 from anchor.storage import DataDirectory
 from anchor.storage.state.view import StateView
-from tests.cli.processes import run
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Hosts
+from tests.support.cli.processes import run
 from tests.support.waiting import eventually
 
 SAMPLE_SECONDS = 2.0  # the mean time between two samples

@@ -7,6 +7,8 @@ import pytest
 from tests.soak.checks.fencing import check_locks, check_progress
 from tests.soak.workloads.fenced_resource import Acquisition, Resource, ResourceWrite
 
+pytestmark = pytest.mark.system
+
 ANN, BOB = Acquisition("ann/1", "lock", 5, 10.0, 12.0), Acquisition("bob/1", "lock", 8, 12.1, 14.0)
 
 

@@ -11,18 +11,20 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from tests.linearizability import Kind, Operation, Outcome
 from tests.soak.checks.watch_log import RevisionEvents, Scope, WatchLog, check_events
 from tests.soak.checks.watcher_group import WatcherGroup
 from tests.soak.workloads.watchers import Behavior, Watcher
+from tests.support.linearizability import Kind, Operation, Outcome
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from tests.cluster.processes import NodeProcess
+    from tests.support.cluster.processes import NodeProcess
 
     Revisions = list[list[dict[str, Any]]]  # the events of each revision
+
+pytestmark = pytest.mark.system
 
 START, LAST = 5, 30
 IN_DOUBT = 9  # the writer of this revision got no response

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.linearizability import Kind, Operation, Outcome
 from tests.soak.checks.write_counts import FinalEntry, check_write_counts
+from tests.support.linearizability import Kind, Operation, Outcome
+
+pytestmark = pytest.mark.system
 
 
 def put(revision: int | None) -> Operation:

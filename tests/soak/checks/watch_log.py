@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, NamedTuple, TypeAlias
 
-from tests.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability import Kind, Operation, Outcome
 
 Value: TypeAlias = "tuple[str, int | None] | None"
 """A value and its ETag, if known; None for an absent key."""

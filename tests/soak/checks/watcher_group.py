@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tests.cluster.processes import NodeProcess
-from tests.linearizability import Operation
-from tests.linearizability.checker import Violation
-from tests.linearizability.revisions import State, check_revisions
 from tests.soak.checks.watch_log import Scope, WatchLog, as_reads, changed_keys, check_events
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
-from tests.soak.workloads.connection import HttpConnection
 from tests.soak.workloads.watchers import RESTLESS, SLOW, STEADY, Watcher
+from tests.support.cluster.http_connection import HttpConnection
+from tests.support.cluster.processes import NodeProcess
+from tests.support.linearizability import Operation
+from tests.support.linearizability.checker import Violation
+from tests.support.linearizability.revisions import State, check_revisions
 
 
 class WatcherGroup:

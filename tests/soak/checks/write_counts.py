@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from tests.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability import Kind, Operation, Outcome
 
 
 class FinalEntry(NamedTuple):

@@ -4,7 +4,7 @@ They share keys and checkers with the native workloads. Error codes are held to 
 ``UNAVAILABLE`` a write may be applied, even later. After any other error it must not be, and the
 checker detects a value that appears anyway.
 
-- ``connections.py`` sends one request and classifies the result.
+- ``tests/support/cluster/etcd_connections.py`` sends one request and classifies the result.
 - ``translation.py`` converts native requests to etcd messages, and the responses back.
 - ``ranges.py`` has the requests that only the etcd API offers.
 - ``clients.py``, ``watchers.py`` and ``leases.py`` are the workloads.

@@ -10,7 +10,6 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from tests.linearizability import Kind
 from tests.soak.etcd.ranges import (
     CHILD_SUFFIXES,
     EtcdOnlyRequest,
@@ -20,19 +19,20 @@ from tests.soak.etcd.ranges import (
 )
 from tests.soak.etcd.translation import reply_of, request_of
 from tests.soak.workloads.clients import Client, Style
-from tests.soak.workloads.connection import Certainty, Reply
 from tests.soak.workloads.requests import Request
 from tests.soak.workloads.transactions import Transaction, transaction_of
+from tests.support.cluster.http_connection import Certainty, Reply
+from tests.support.linearizability import Kind
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Mapping, Sequence
 
-    from tests.cluster.processes import NodeProcess
-    from tests.linearizability import Operation
-    from tests.soak.etcd.connections import EtcdApi
     from tests.soak.workloads.clients import Write
     from tests.soak.workloads.keys import Keys
+    from tests.support.cluster.etcd_connections import EtcdApi
+    from tests.support.cluster.processes import NodeProcess
+    from tests.support.linearizability import Operation
 
 RANGE_RATIO = 0.3  # of reads: a key and its children
 STALE_RATIO = 0.3  # of reads: serializable

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from tests.linearizability import Kind, Operation, Outcome
 from tests.soak.checks.watch_log import WatchLog
+from tests.support.linearizability import Kind, Operation, Outcome
 
 
 def etags_of(history: Iterable[Operation], logs: Iterable[WatchLog]) -> dict[int, int]:

@@ -10,16 +10,16 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.workloads.connection import Certainty
 from tests.soak.workloads.services import TIMEOUT_SECONDS, Registration, Service
+from tests.support.cluster.http_connection import Certainty
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from google.protobuf.message import Message
 
-    from tests.cluster.processes import NodeProcess
-    from tests.soak.etcd.connections import EtcdApi, EtcdConnection
+    from tests.support.cluster.etcd_connections import EtcdApi, EtcdConnection
+    from tests.support.cluster.processes import NodeProcess
 
 
 class LeaseService(Service):

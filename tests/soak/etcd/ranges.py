@@ -9,15 +9,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.linearizability import Kind, Operation, Outcome
 from tests.soak.workloads.requests import ABSENT, KeyState, Request
+from tests.support.linearizability import Kind, Operation, Outcome
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from google.protobuf.message import Message
 
-    from tests.soak.workloads.connection import Reply
+    from tests.support.cluster.http_connection import Reply
 
 CHILD_SUFFIXES = ("/a", "/b")
 

@@ -11,18 +11,20 @@ from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from tests.api.stores import NodeStore, running_store
-from tests.api.users import plain_service
-from tests.cluster.processes import NodeProcess
-from tests.etcd.nodes import materialize
-from tests.linearizability import Kind, Operation, Outcome
-from tests.linearizability.checker import check
-from tests.linearizability.revisions import check_revisions
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.connections import CALLS, EtcdApi, EtcdResult, certainty_of
 from tests.soak.etcd.etags import with_etags
-from tests.soak.workloads.connection import Certainty
 from tests.soak.workloads.keys import Keys
+from tests.support.api.stores import NodeStore, running_store
+from tests.support.api.users import plain_service
+from tests.support.cluster.etcd_connections import CALLS, EtcdApi, EtcdResult, certainty_of
+from tests.support.cluster.http_connection import Certainty
+from tests.support.cluster.processes import NodeProcess
+from tests.support.etcd.nodes import materialize
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability.checker import check
+from tests.support.linearizability.revisions import check_revisions
+
+pytestmark = pytest.mark.system
 
 METHODS = {
     pb.RangeRequest: "range",

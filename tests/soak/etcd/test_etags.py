@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from tests.linearizability import Kind, Operation, Outcome
-from tests.linearizability.builders import delete, get, put, rejected
+import pytest
+
 from tests.soak.checks.watch_log import Scope, WatchLog
 from tests.soak.etcd.etags import etags_of, with_etags
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability.builders import delete, get, put, rejected
+
+pytestmark = pytest.mark.system
 
 ETAGS = {7: 70, 8: 80}
 

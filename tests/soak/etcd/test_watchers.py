@@ -10,6 +10,8 @@ from anchor.etcd import etcd_pb2 as pb
 from tests.soak.checks.watch_log import Scope, WatchLog
 from tests.soak.etcd.watchers import StreamDecoder, create_request
 
+pytestmark = pytest.mark.system
+
 SINCE = 5
 
 

@@ -9,18 +9,18 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.linearizability import Kind
 from tests.soak.etcd.ranges import EtcdOnlyRequest, PutWithPrevious, RangeDelete, RangeRead
-from tests.soak.workloads.connection import Certainty, Reply
 from tests.soak.workloads.transactions import Transaction
+from tests.support.cluster.http_connection import Certainty, Reply
+from tests.support.linearizability import Kind
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from google.protobuf.message import Message
 
-    from tests.soak.etcd.connections import EtcdResult
     from tests.soak.workloads.requests import Request
+    from tests.support.cluster.etcd_connections import EtcdResult
 
 _TARGETS = {
     "version": (pb.Compare.VERSION, "version"),

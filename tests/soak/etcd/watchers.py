@@ -13,14 +13,19 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 from anchor.etcd import etcd_pb2 as pb
-from tests.soak.etcd.connections import CHANNEL_OPTIONS, from_json, status_name_of, to_json
 from tests.soak.workloads.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
+from tests.support.cluster.etcd_connections import (
+    CHANNEL_OPTIONS,
+    from_json,
+    status_name_of,
+    to_json,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from tests.cluster.processes import NodeProcess
     from tests.soak.checks.watch_log import WatchLog
+    from tests.support.cluster.processes import NodeProcess
 
 PROGRESS_RATIO = 0.1  # of responses: followed by a progress request
 FRAGMENT_RATIO = 0.5  # of streams: large responses may be fragmented

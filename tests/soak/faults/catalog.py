@@ -12,12 +12,12 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
-from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
-from tests.cluster.harness.network import unavailable_reason as no_rules
 from tests.soak.faults import holder, host, network
 from tests.soak.faults.victims import FaultContext, all_nodes, any_node, leader
 from tests.soak.hosts import Hosts
 from tests.soak.workloads.lock_holder import TTL_SECONDS
+from tests.support.cluster.loop_disk import unavailable_reason as no_disks
+from tests.support.cluster.network import unavailable_reason as no_rules
 
 
 def always_available() -> None:

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 
-from tests.cluster.harness.clocks import MAX_SKEW_SECONDS
-from tests.cluster.harness.loop_disk import fill
 from tests.soak.faults.victims import Target
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
+from tests.support.cluster.clocks import MAX_SKEW_SECONDS
+from tests.support.cluster.loop_disk import fill
 from tests.support.waiting import eventually
 
 SLOW_MS = (20, 1500)  # from a busy disk to more than two election timeouts

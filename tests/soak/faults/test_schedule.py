@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from tests.soak.faults.catalog import HOSTS, LANES, NETWORK
 from tests.soak.faults.schedule import FaultSchedule, split_counts
+
+pytestmark = pytest.mark.system
 
 
 def test_each_kind_is_drawn_as_often_as_requested() -> None:

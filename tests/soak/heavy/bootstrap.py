@@ -9,8 +9,8 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 
-from tests.cluster.processes import NodeProcess
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
+from tests.support.cluster.processes import NodeProcess
 from tests.support.stopwatch import Stopwatch
 from tests.support.waiting import POLL_SECONDS
 

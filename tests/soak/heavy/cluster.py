@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from anchor.storage.disk_space import LARGE_BYTES
-from tests.cluster.harness.secure import make_secure
-from tests.cluster.processes import command
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS, Host, Hosts
+from tests.support.cluster.processes import command
+from tests.support.cluster.secure import make_secure
 from tests.support.priority import prioritize
 from tests.support.waiting import eventually
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tests.soak.etcd.clients import EtcdClient
-from tests.soak.etcd.connections import EtcdApi
 from tests.soak.etcd.etags import etags_of, with_etags
 from tests.soak.rounds import CONSISTENCIES
 from tests.soak.workloads.clients import Client, Style
 from tests.soak.workloads.keys import Keys
+from tests.support.cluster.etcd_connections import EtcdApi
 
 if TYPE_CHECKING:
-    from tests.linearizability import Operation
     from tests.soak.heavy.cluster import HeavyHosts
+    from tests.support.linearizability import Operation
 
 PAUSE_SECONDS = 0.25
 

@@ -13,13 +13,13 @@ from dataclasses import replace
 from typing import Any
 
 from anchor.client import Client, ClientError
-from tests.cluster.harness.secure import new_token
-from tests.cluster.processes import RESPONSE_SECONDS
 from tests.soak.heavy.bystanders import LEASE_TTL_SECONDS, Lease
 from tests.soak.heavy.client import APIS
 from tests.soak.heavy.context import StepContext
 from tests.soak.heavy.watchers import Watchers
 from tests.soak.hosts import Host
+from tests.support.cluster.processes import RESPONSE_SECONDS
+from tests.support.cluster.secure import new_token
 from tests.support.waiting import eventually
 
 PREFIX = "leak/"

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
-from tests.cluster.processes import children_of
 from tests.soak.heavy.checks import Memory
 from tests.soak.heavy.pauses import PauseDetector
 from tests.soak.hosts import Host
+from tests.support.cluster.processes import children_of
 
 SAMPLE_SECONDS = 1.0
 SCRAPE_TIMEOUT_SECONDS = 2.0

@@ -11,7 +11,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from tests.cluster.harness.loop_disk import run
+from tests.support.cluster.loop_disk import run
 
 CLONE_NEWNS = 0x20000
 

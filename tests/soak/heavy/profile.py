@@ -12,7 +12,6 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.cluster.harness.loop_disk import unavailable_reason
 from tests.soak.evidence import keep_disks
 from tests.soak.heavy.client import SOURCE
 from tests.soak.heavy.cluster import VARIANTS, HeavyHosts, Variant
@@ -20,6 +19,7 @@ from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Monitor
 from tests.soak.heavy.mounts import isolate_mounts
 from tests.soak.heavy.rounds import Round, Totals
+from tests.support.cluster.loop_disk import unavailable_reason
 from tests.support.programs.golang import build_program
 
 AVERAGE_CORES = 0.5  # of the nodes and the clients together

@@ -13,8 +13,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.linearizability import Operation
-from tests.linearizability.checker import Violation, check
 from tests.soak.evidence import keep_findings
 from tests.soak.heavy.bootstrap import bootstrap
 from tests.soak.heavy.bystanders import bystanders
@@ -26,6 +24,8 @@ from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.history import Recorders
 from tests.soak.heavy.monitor import Monitor, Peaks
 from tests.soak.heavy.steps import FILL, STEPS, Step
+from tests.support.linearizability import Operation
+from tests.support.linearizability.checker import Violation, check
 from tests.support.stopwatch import Stopwatch
 
 

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import Cluster, NodeProcess
 from tests.soak.heavy import bootstrap
 from tests.soak.heavy.checks import (
     MEMORY_BUDGET_BYTES,
@@ -26,6 +25,9 @@ from tests.soak.heavy.client import Record, Report
 from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Peaks, stalls_in, take_peak_rss
 from tests.soak.heavy.pauses import Pause
+from tests.support.cluster.processes import Cluster, NodeProcess
+
+pytestmark = pytest.mark.extended
 
 NODES = ("node1", "node2", "node3")
 NO_FAULT = Impact()

@@ -8,14 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.harness.loop_disk import unavailable_reason
 from tests.soak.heavy.client import SOURCE
 from tests.soak.heavy.cluster import HeavyHosts, Variant
 from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Monitor
 from tests.soak.heavy.mounts import isolate_mounts
 from tests.soak.heavy.rounds import Round
+from tests.support.cluster.loop_disk import unavailable_reason
 from tests.support.programs.golang import build_program
+
+pytestmark = pytest.mark.extended
 
 SCALE = 0.16  # 40 MB, the least that has enough keys for every burst
 STEPS = (

@@ -10,10 +10,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Self
 
-from tests.cluster.processes import Cluster
-from tests.cluster.shims import compile_shim
 from tests.soak.hosts import SHIMS, Host, Hosts
 from tests.soak.witness.storages import STORAGES
+from tests.support.cluster.processes import Cluster
+from tests.support.cluster.shims import compile_shim
 
 # The election timeout is the default, so that the failover times are those that a user sees.
 FLAGS = ("--request-timeout", "2s", "--snapshot-entries", "150")

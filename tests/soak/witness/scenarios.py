@@ -12,14 +12,14 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tests.cluster.harness.loop_disk import unavailable_reason as no_disks
-from tests.cluster.harness.network import unavailable_reason as no_rules
 from tests.soak.faults.catalog import Fault, Kind
 from tests.soak.faults.host import killed, paused, without_power
 from tests.soak.faults.victims import all_nodes, any_node, leader
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.rounds import OTHERS
 from tests.soak.witness import faults
+from tests.support.cluster.loop_disk import unavailable_reason as no_disks
+from tests.support.cluster.network import unavailable_reason as no_rules
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:

@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.cluster.processes import Cluster
 from tests.soak.hosts import HANG_TIMEOUT_SECONDS
 from tests.soak.witness.gateway import Gateway
+from tests.support.cluster.processes import Cluster
 from tests.support.programs import minio, seaweedfs
 
 

@@ -10,6 +10,8 @@ from tests.soak.witness.pair import Pair
 from tests.soak.witness.scenarios import SCENARIOS
 from tests.soak.witness.storages import STORAGES
 
+pytestmark = pytest.mark.extended
+
 NAMES = {"link cut, alone", "return of the stale node, alone", "reset of the witness, alone"}
 
 

@@ -16,8 +16,8 @@ from anchor.client import Change, ClientError, CommitUnknown, Compacted, Entry, 
 from anchor.client.aio import Client
 from anchor.client.core.retry import TimeBudget
 from anchor.client.http.connections import Request, Response
-from tests.cluster.processes import NodeProcess
-from tests.soak.workloads.connection import (
+from tests.soak.workloads.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
+from tests.support.cluster.http_connection import (
     NOT_APPLIED_CODES,
     Certainty,
     Reply,
@@ -25,7 +25,7 @@ from tests.soak.workloads.connection import (
     certainty_of,
     parse_number,
 )
-from tests.soak.workloads.watchers import PAUSE_SECONDS, READ_TIMEOUT_SECONDS, Watcher
+from tests.support.cluster.processes import NodeProcess
 
 
 class AsyncioConnection:

@@ -15,16 +15,16 @@ import time
 from enum import Enum
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
 
-from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.workloads.connection import Certainty, HttpConnection, Reply
 from tests.soak.workloads.requests import KeyState, Request
 from tests.soak.workloads.transactions import Transaction, transaction_of
+from tests.support.cluster.http_connection import Certainty, HttpConnection, Reply
+from tests.support.linearizability import Kind, Operation, Outcome
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from tests.cluster.processes import NodeProcess
     from tests.soak.workloads.keys import KeySource
+    from tests.support.cluster.processes import NodeProcess
 
 PAUSE_SECONDS = 0.01  # between operations; nodes, clients and checker share few cores
 # Client timeouts. A node's request timeout is 2 s, so a client with a shorter one retries on

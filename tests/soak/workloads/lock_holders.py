@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
-    from tests.cluster.processes import NodeProcess
     from tests.soak.workloads.fenced_resource import ResourceWrite
+    from tests.support.cluster.processes import NodeProcess
 
 HOLDERS = 4
 LOCKS = ("lock1", "lock2")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.workloads.connection import Reply
+from tests.support.cluster.http_connection import Reply
+from tests.support.linearizability import Kind, Operation, Outcome
 
 METHODS = {Kind.GET: "GET", Kind.PUT: "PUT", Kind.DELETE: "DELETE"}
 

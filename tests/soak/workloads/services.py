@@ -12,12 +12,12 @@ import threading
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.soak.workloads.connection import Certainty, HttpConnection
+from tests.support.cluster.http_connection import Certainty, HttpConnection
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Sequence
 
-    from tests.cluster.processes import NodeProcess
+    from tests.support.cluster.processes import NodeProcess
 
 SERVICES = 3
 TTLS_SECONDS = (1, 2, 4)

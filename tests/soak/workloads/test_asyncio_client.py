@@ -5,11 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import cast
 
-from tests.api.serving import Server, serving
-from tests.cluster.processes import RESPONSE_SECONDS, NodeProcess
-from tests.linearizability import Kind, Outcome
-from tests.linearizability.checker import check
-from tests.linearizability.revisions import check_revisions
+import pytest
+
 from tests.soak.checks.watch_log import Scope, WatchLog
 from tests.soak.workloads.asyncio_client import AsyncioConnection, AsyncioWatcher
 from tests.soak.workloads.clients import Client, Style
@@ -17,6 +14,13 @@ from tests.soak.workloads.keys import Keys
 from tests.soak.workloads.requests import Request
 from tests.soak.workloads.transactions import Transaction
 from tests.soak.workloads.watchers import RESTLESS
+from tests.support.api.serving import Server, serving
+from tests.support.cluster.processes import RESPONSE_SECONDS, NodeProcess
+from tests.support.linearizability import Kind, Outcome
+from tests.support.linearizability.checker import check
+from tests.support.linearizability.revisions import check_revisions
+
+pytestmark = pytest.mark.system
 
 
 def node_of(server: Server) -> NodeProcess:

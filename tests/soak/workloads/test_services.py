@@ -13,6 +13,8 @@ from tests.soak.workloads.services import (
     check_late_expiry,
 )
 
+pytestmark = pytest.mark.system
+
 VALID = Registration("k", 2, renewed_at=10.0, written_at=10.1, seen_at=12.5, gone_at=12.7)
 
 

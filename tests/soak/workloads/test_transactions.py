@@ -9,13 +9,15 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from tests.api.stores import NodeStore, running_store
-from tests.api.users import as_plain_node
-from tests.linearizability import Kind, Operation, Outcome
-from tests.linearizability.revisions import check_revisions
-from tests.soak.workloads.connection import Certainty, Reply, parse_number
 from tests.soak.workloads.requests import KeyState, Request
 from tests.soak.workloads.transactions import Transaction, transaction_of
+from tests.support.api.stores import NodeStore, running_store
+from tests.support.api.users import as_plain_node
+from tests.support.cluster.http_connection import Certainty, Reply, parse_number
+from tests.support.linearizability import Kind, Operation, Outcome
+from tests.support.linearizability.revisions import check_revisions
+
+pytestmark = pytest.mark.system
 
 KEYS = ["a", "b", "c"]
 

@@ -7,9 +7,9 @@ import random
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from tests.linearizability import Kind, Operation, Outcome
-from tests.soak.workloads.connection import Reply
 from tests.soak.workloads.requests import ABSENT, KeyState, Request
+from tests.support.cluster.http_connection import Reply
+from tests.support.linearizability import Kind, Operation, Outcome
 
 Comparison = dict[str, object]
 ZERO_IF_ABSENT = ("version", "create_revision", "mod_revision", "mod_index")

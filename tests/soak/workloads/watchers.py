@@ -14,13 +14,13 @@ import time
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
-from tests.soak.workloads.connection import IN_DOUBT, NOT_APPLIED_CODES
+from tests.support.cluster.http_connection import IN_DOUBT, NOT_APPLIED_CODES
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from tests.cluster.processes import NodeProcess
     from tests.soak.checks.watch_log import WatchLog
+    from tests.support.cluster.processes import NodeProcess
 
 READ_TIMEOUT_SECONDS = 8.0  # a node sends a progress line every 5 s
 PAUSE_SECONDS = 0.1  # before trying the next node after a failure

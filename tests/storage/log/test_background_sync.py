@@ -14,11 +14,11 @@ from anchor.storage.errors import StorageError, SyncError
 from anchor.storage.log.kernel_sync import KernelSync
 from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.rocksdb_files.current_log import PADDING_BYTES
-from tests.cluster.harness.loop_disk import Disk, unavailable_reason
-from tests.platforms.linux import needs_linux
-from tests.storage.builders import NODE_ID, entry, opened
-from tests.storage.torn_tails import sync_in_background
+from tests.support.cluster.loop_disk import Disk, unavailable_reason
+from tests.support.linux import needs_linux
 from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.storage.builders import NODE_ID, entry, opened
+from tests.support.storage.torn_tails import sync_in_background
 
 
 def large_entry(index: int) -> Entry:

@@ -10,8 +10,8 @@ import pytest
 
 from anchor.raft import Compacted, Entry, EntryKind, HardState, LogStorage, Unavailable
 from anchor.storage import RocksLog
-from tests.storage.builders import entries, entry, opened, snapshot
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.storage.builders import entries, entry, opened, snapshot
+from tests.support.storage.memory_log import MemoryLog
 
 ALL = 1 << 30
 

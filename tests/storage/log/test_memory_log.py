@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from anchor.raft import HardState
-from tests.storage.builders import entries, snapshot
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.storage.builders import entries, snapshot
+from tests.support.storage.memory_log import MemoryLog
 
 
 def test_crash_loses_unsynced_entries_hard_state_and_snapshot() -> None:

@@ -23,7 +23,7 @@ from anchor.storage import DataDirectory, RocksLog
 from anchor.storage.inspection import inspect_raft_database
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.sync_mark import SyncMark
-from tests.storage.builders import NODE_ID, copy_at_rest, entry, snapshot
+from tests.support.storage.builders import NODE_ID, copy_at_rest, entry, snapshot
 
 pytestmark = pytest.mark.system
 

@@ -12,8 +12,8 @@ import pytest
 from anchor.raft import HardState
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.sync_mark import SyncMark
-from tests.cluster.shims import compile_shim
-from tests.storage.builders import entry, opened
+from tests.support.cluster.shims import compile_shim
+from tests.support.storage.builders import entry, opened
 
 
 @pytest.mark.system

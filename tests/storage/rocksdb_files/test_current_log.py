@@ -11,9 +11,9 @@ from anchor.storage.rocksdb_files import current_log
 from anchor.storage.rocksdb_files.current_log import PADDING_BYTES, CurrentLog
 from anchor.storage.rocksdb_files.framing import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.manifest import current_manifest, live_logs, read_manifest
-from tests.storage.builders import configuration, copy_at_rest, opened
-from tests.storage.torn_tails import PAGE_BYTES, append, newest_log, records_end
 from tests.support.plugins.tiers import UNSUPPORTED
+from tests.support.storage.builders import configuration, copy_at_rest, opened
+from tests.support.storage.torn_tails import PAGE_BYTES, append, newest_log, records_end
 
 
 class Node:

@@ -20,7 +20,7 @@ from anchor.storage.inspection import inspect_raft_database
 from anchor.storage.log.raft_database import RaftDatabase
 from anchor.storage.log.sync_mark import SyncMark
 from anchor.storage.rocksdb_files.framing import BLOCK_BYTES, check_checksums, masked_crc, records
-from tests.storage.builders import (
+from tests.support.storage.builders import (
     NODE_ID,
     as_after_a_crash,
     configuration,
@@ -28,7 +28,7 @@ from tests.storage.builders import (
     entry,
     opened,
 )
-from tests.storage.torn_tails import records_end
+from tests.support.storage.torn_tails import records_end
 
 LAST = 201
 

@@ -4,10 +4,10 @@ import pytest
 
 from anchor.fsm import CloseSession, Compact, OpenSession, StateMachine, Write
 from anchor.storage.snapshots import SnapshotStaging
-from tests.fsm.mvcc.revocations import KEYS, LEASE, changes_after, entry, purge_all
-from tests.fsm.purging import purging_all_sessions
-from tests.storage.builders import opened
-from tests.storage.snapshots.support import fill, grow, join
+from tests.support.fsm.purging import purging_all_sessions
+from tests.support.fsm.revocations import KEYS, LEASE, changes_after, entry, purge_all
+from tests.support.storage.builders import opened
+from tests.support.storage.snapshots import fill, grow, join
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])

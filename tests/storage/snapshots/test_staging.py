@@ -24,8 +24,8 @@ from anchor.storage import (
 )
 from anchor.storage.directory import generation_path
 from anchor.storage.snapshot_manifest import describe_file
-from tests.storage.builders import configuration, opened, table_linker
-from tests.storage.snapshots.support import chunks, fill, grow, join
+from tests.support.storage.builders import configuration, opened, table_linker
+from tests.support.storage.snapshots import chunks, fill, grow, join
 from tests.support.syncs import SyncRecorder
 
 

@@ -18,8 +18,8 @@ from anchor.raft import Entry, EntryKind, SnapshotMetadata
 from anchor.storage import CorruptionError, DiskFullError, RocksState, Snapshot, snapshot_manifest
 from anchor.storage import snapshots as snapshots_module
 from anchor.storage.errors import ForeignDirectoryError, UnsupportedFormatError
-from tests.storage.builders import configuration, opened
-from tests.storage.snapshots.support import CrashRecorder, copy_snapshot, grow, join
+from tests.support.storage.builders import configuration, opened
+from tests.support.storage.snapshots import CrashRecorder, copy_snapshot, grow, join
 
 
 @pytest.fixture

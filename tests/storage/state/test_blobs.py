@@ -18,7 +18,7 @@ from anchor.storage.state.blobs import BlobFile, GarbagePolicy
 from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
 from anchor.storage.torn_tails import without_torn_tails
-from tests.storage.builders import with_protocol
+from tests.support.storage.builders import with_protocol
 from tests.support.waiting import eventually
 
 RECORD_BYTES = 20_000

@@ -10,7 +10,7 @@ from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState
 from anchor.storage.hard_links import TableLinker
 from anchor.storage.state.checksums import verify_in_steps
-from tests.storage.builders import with_protocol
+from tests.support.storage.builders import with_protocol
 
 
 @pytest.fixture

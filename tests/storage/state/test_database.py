@@ -18,9 +18,9 @@ from anchor.storage import CorruptionError, RocksState, StorageError
 from anchor.storage.rocksdb_files.manifest import read_manifest
 from anchor.storage.state import checkpoint, database
 from anchor.system import cgroup_limits
-from tests.fsm.entries import command, entry_of, put
-from tests.storage.builders import copy_at_rest, table_linker
+from tests.support.fsm.entries import command, entry_of, put
 from tests.support.scale import scaled
+from tests.support.storage.builders import copy_at_rest, table_linker
 from tests.support.waiting import eventually
 
 

@@ -32,9 +32,9 @@ from anchor.fsm.queries.old_records import record_at
 from anchor.storage import rocks
 from anchor.storage.state.database import BulkState
 from anchor.storage.state.view import StateView
-from tests.fsm.entries import entry_of
-from tests.fsm.mvcc.support import Member
-from tests.platforms.linux import needs_linux
+from tests.support.fsm.entries import entry_of
+from tests.support.fsm.mvcc import Member
+from tests.support.linux import needs_linux
 
 pytestmark = needs_linux
 

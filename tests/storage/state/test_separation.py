@@ -15,8 +15,8 @@ from anchor.fsm.store import ChangesWithGaps
 from anchor.storage import CorruptionError, RocksState
 from anchor.storage.state.separation import RecordCache
 from anchor.storage.state.view import StateView
-from tests.fsm.entries import entry_of
-from tests.storage.builders import with_protocol
+from tests.support.fsm.entries import entry_of
+from tests.support.storage.builders import with_protocol
 
 
 def record_of(revision, value):

@@ -9,8 +9,8 @@ from anchor.fsm import StateMachine, Write
 from anchor.storage import RocksState
 from anchor.storage.state import size_sample
 from anchor.storage.state.size_sample import SizeSample
-from tests.fsm.entries import entry_of
-from tests.storage.builders import with_protocol
+from tests.support.fsm.entries import entry_of
+from tests.support.storage.builders import with_protocol
 
 DATA_BYTES, QUOTA_BYTES = 600_000, 16 << 20
 

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 VARIABLE = "TEST_MEMORY_DIRECTORY"
-IN_MEMORY = ("tests/cluster/", "tests/etcd/", "tests/released/")
-ON_DISK = ("tests/cluster/storage/", "tests/etcd/patroni/")
+IN_MEMORY = ("tests/cluster/", "tests/compatibility/", "tests/etcd/", "tests/released/")
+ON_DISK = ("tests/cluster/storage/", "tests/compatibility/patroni/")
 
 
 @pytest.fixture

@@ -37,8 +37,17 @@ pytestmark = [
 ]
 def test_in_module(): pass
 """,
-    "tests/soak/test_short.py": "def test_in_directory(): pass",
-    "tests/soak/heavy/test_long.py": "def test_in_subdirectory(): pass",
+    "tests/soak/conftest.py": "import os; assert 'SMALL_ENVIRONMENT' not in os.environ",
+    "tests/soak/test_short.py": """
+import pytest
+pytestmark = pytest.mark.system
+def test_in_directory(): pass
+""",
+    "tests/soak/heavy/test_long.py": """
+import pytest
+pytestmark = pytest.mark.extended
+def test_in_subdirectory(): pass
+""",
 }
 
 
@@ -96,7 +105,7 @@ def test_the_later_tiers_have_the_remaining_tests(run_suite, tier, names):
     [
         ("tests/soak", ["in_directory", "in_subdirectory"]),
         ("tests/test_mixed.py::test_marked", ["marked"]),
-        ("-m system", ["marked", "marked_twice", "in_module"]),
+        ("-m system", ["marked", "marked_twice", "in_module", "in_directory"]),
         ("--tier=all -k test_in_", ["in_module", "in_directory", "in_subdirectory"]),
     ],
 )

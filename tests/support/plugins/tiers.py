@@ -4,9 +4,9 @@
 ``system``    starts processes, is slow, or needs root or other programs; CI runs it
 ``extended``  takes too long for CI; ``python3 -m tests --all`` runs it
 
-A test is in the tier that ``PATHS`` gives it, unless its marker ``system`` or ``extended`` names a
-later one. A run of one tier does not import a file whose path or ``pytestmark`` puts it in a later
-tier. ``tests/released/conftest.py`` gives the marker ``extended`` to the cases of most releases.
+A test is in the default tier, unless it or its module has the marker ``system`` or ``extended``.
+The later one decides. A run of the default or the system tier does not import a file that has no
+test of that tier, because its imports take time, and may not be installed.
 
 Without ``--tier``, pytest runs the default tier, unless it is given ``-m`` or a path below
 ``tests``. Those select from all tiers.
@@ -22,6 +22,7 @@ import os
 import re
 import sys
 from collections.abc import Generator
+from functools import cache
 from pathlib import Path
 from typing import TypeVar
 
@@ -29,66 +30,11 @@ import pytest
 
 TIERS = DEFAULT, SYSTEM, EXTENDED = "default", "system", "extended"
 ALL = "all"
-PATHS = {  # the longest path that matches decides
-    "tests": DEFAULT,
-    "tests/api/openapi/test_real_node.py": EXTENDED,
-    "tests/benchmarks": EXTENDED,
-    "tests/cluster": SYSTEM,
-    "tests/console": EXTENDED,
-    "tests/console/keys/test_drafts.py": SYSTEM,
-    "tests/console/keys/test_review.py": SYSTEM,
-    "tests/console/keys/test_settings_story.py": SYSTEM,
-    "tests/console/people/test_story.py": SYSTEM,
-    "tests/console/test_access_effect.py": SYSTEM,
-    "tests/console/test_buttons_access.py": SYSTEM,
-    "tests/console/test_buttons_editors.py": SYSTEM,
-    "tests/console/test_buttons_history.py": SYSTEM,
-    "tests/console/test_jobs.py": SYSTEM,
-    "tests/console/test_rollout_stories.py": SYSTEM,
-    "tests/console/test_services.py": SYSTEM,
-    "tests/console/test_serving.py": SYSTEM,
-    "tests/console/test_shared_rules.py": SYSTEM,
-    "tests/console/test_views.py": SYSTEM,
-    "tests/agent/discovery/test_proxies.py": SYSTEM,
-    "tests/agent/discovery/test_readers.py": EXTENDED,
-    "tests/agent/discovery/test_recipes.py": EXTENDED,
-    "tests/etcd/control_plane": EXTENDED,
-    "tests/etcd/control_plane/test_checks.py": SYSTEM,
-    "tests/etcd/control_plane/test_faults.py": SYSTEM,
-    "tests/etcd/patroni": EXTENDED,
-    "tests/fuzzing": EXTENDED,
-    "tests/fuzzing/test_fuzzing.py": SYSTEM,
-    "tests/kubernetes": EXTENDED,
-    "tests/kubernetes/test_chart.py": SYSTEM,
-    "tests/kubernetes/test_members_job.py": SYSTEM,
-    "tests/kubernetes/test_recipes.py": SYSTEM,
-    "tests/kubernetes/test_restore_script.py": SYSTEM,
-    "tests/kubernetes/test_security.py": SYSTEM,
-    "tests/kubernetes/test_stored_values.py": SYSTEM,
-    "tests/mutants/test_mutants.py": EXTENDED,
-    "tests/packaging": EXTENDED,
-    "tests/packaging/test_bare_host.py": SYSTEM,
-    "tests/packaging/test_any_python.py": SYSTEM,
-    "tests/packaging/test_host_changes.py": SYSTEM,
-    "tests/packaging/test_lock_files.py": SYSTEM,
-    "tests/packaging/test_newest_client.py": SYSTEM,
-    "tests/packaging/test_production.py": SYSTEM,
-    "tests/packaging/test_rolling_upgrade.py": SYSTEM,
-    "tests/packaging/test_service.py": SYSTEM,
-    "tests/packaging/test_service_recovery.py": SYSTEM,
-    "tests/packaging/test_standalone.py": SYSTEM,
-    "tests/released": SYSTEM,
-    "tests/soak": SYSTEM,
-    "tests/soak/heavy": EXTENDED,
-    "tests/soak/witness": EXTENDED,
-    "tests/tla": EXTENDED,
-}
 UNSUPPORTED = "unsupported on this machine: "
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 _MAY_START_PROCESSES = "tests/test_three_nodes.py"
-_MARKED_BY_CONFTEST = "tests/released"  # any of its files may have extended cases
 _PROCESS_EVENTS = {"os.fork", "os.forkpty", "os.posix_spawn", "os.system", "subprocess.Popen"}
 _MODULE_MARKERS = re.compile(r"^pytestmark = (\[[^\]]*|.*)", re.MULTILINE)
 
@@ -130,46 +76,38 @@ def pytest_report_header(config: pytest.Config) -> str:
     return f"tier: {config.getoption('tier')} (--tier selects another)"
 
 
-def _rank_of_path(path: Path, config: pytest.Config) -> int:
-    names = (os.path.relpath(each, config.rootpath) for each in (path, *path.parents))
-    return TIERS.index(next((PATHS[name] for name in names if name in PATHS), DEFAULT))
+def _tier_of(item: pytest.Item) -> str:
+    marked = (mark.name for mark in item.iter_markers() if mark.name in TIERS)
+    return max(marked, key=TIERS.index, default=DEFAULT)
 
 
-def _tier_of(item: pytest.Item, path_rank: int) -> str:
-    marked = (TIERS.index(mark.name) for mark in item.iter_markers() if mark.name in TIERS)
-    return TIERS[max([path_rank, *marked])]
+@cache
+def _tiers_in(file: Path) -> set[str]:
+    """Return the tiers that a file's markers can give its tests, without importing it."""
+    source = file.read_text(encoding="utf-8")
+    markers = "".join(_MODULE_MARKERS.findall(source))
+    lowest = max((rank for rank, name in enumerate(TIERS) if f"mark.{name}" in markers), default=0)
+    return {TIERS[lowest], *(name for name in TIERS[lowest:] if f"mark.{name}" in source)}
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip what belongs to other tiers. Its imports take time, and may not be installed."""
-    if (tier := config.getoption("tier")) == ALL:
+    """Skip a file or directory without a test of the tier, and with it its ``conftest.py``."""
+    if (tier := config.getoption("tier")) not in {DEFAULT, SYSTEM}:
         return None
-    ranks = [_rank_of_path(collection_path, config)]
-    if collection_path.is_dir():
-        below = (n for n in PATHS if (config.rootpath / n).is_relative_to(collection_path))
-        rank = min([*ranks, *(TIERS.index(PATHS[name]) for name in below)])
-        return rank > TIERS.index(tier) or None
-    if not collection_path.match("test_*.py"):
-        return None
-    if tier == EXTENDED and collection_path.is_relative_to(config.rootpath / _MARKED_BY_CONFTEST):
-        return None
-    source = collection_path.read_text(encoding="utf-8")
-    markers = "".join(_MODULE_MARKERS.findall(source))
-    rank = max([*ranks, *(TIERS.index(name) for name in TIERS if f"mark.{name}" in markers)])
-    has_marked_tests = rank < TIERS.index(tier) and f"mark.{tier}" in source
-    return None if TIERS[rank] == tier or has_marked_tests else True
+    files = collection_path.rglob("test_*.py") if collection_path.is_dir() else [collection_path]
+    has_tests = any(tier in _tiers_in(file) for file in files if file.match("test_*.py"))
+    return None if has_tests else True
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if (tier := config.getoption("tier")) != ALL:
-        ranks = {path: _rank_of_path(path, config) for path in {item.path for item in items}}
-        items[:] = [item for item in items if _tier_of(item, ranks[item.path]) == tier]
+        items[:] = [item for item in items if _tier_of(item) == tier]
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     global _in_default_tier  # noqa: PLW0603 - helper functions have no access to the test
-    _in_default_tier = _tier_of(item, _rank_of_path(item.path, item.config)) == DEFAULT
+    _in_default_tier = _tier_of(item) == DEFAULT
     _process_starts.clear()
 
 

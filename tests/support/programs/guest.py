@@ -30,7 +30,7 @@ from typing import TextIO
 
 import pytest
 
-from tests.packaging.image import PYTHON, SUITES
+from tests.support.packaging.image import PYTHON, SUITES
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.programs import debian
 

@@ -11,8 +11,8 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 import pytest
 
+from tests.support.programs.http_server import serving
 from tests.support.programs.seaweedfs import WRITER, use_environment
-from tests.witness.stores.http_server import serving
 
 # With these, every second attempt to write fails with this error.
 _REJECTIONS = {"conflicts": (409, "ConditionalRequestConflict"), "rate limit": (429, "SlowDown")}

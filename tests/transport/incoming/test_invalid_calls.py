@@ -17,14 +17,14 @@ from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.messages import RequestVote, TimeoutNow
 from anchor.transport import JoinRequest, TransportOptions, codec, raft_pb2
 from anchor.transport.outgoing import channel as channels
-from tests.transport.harness import (
+from tests.support.transport.harness import (
     CLUSTER,
     FakeNode,
     append,
     incarnation_of,
     running_network,
 )
-from tests.transport.incoming.caller import Caller
+from tests.support.transport.incoming_caller import Caller
 
 A, B = incarnation_of("a"), incarnation_of("b")
 HEADER = codec.header(CLUSTER, "a", A, "b", B)

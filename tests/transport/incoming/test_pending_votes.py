@@ -9,7 +9,7 @@ import pytest
 from anchor.raft.messages import RequestVote, RequestVoteResponse
 from anchor.transport.incoming.streams import PendingVotes
 from anchor.transport.peer_auth import Rejection
-from tests.transport.harness import FakeNode
+from tests.support.transport.harness import FakeNode
 
 
 def vote_request(term: int, candidate: str = "a", *, pre_vote: bool = False) -> RequestVote:

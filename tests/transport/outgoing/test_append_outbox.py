@@ -17,7 +17,7 @@ from anchor.transport.outgoing.append_outbox import (
     out_of_band_heartbeat,
 )
 from anchor.transport.outgoing.channel import INITIAL_CHUNK_BYTES, MIN_CHUNK_BYTES, ChunkSizer
-from tests.transport.harness import acknowledge, append
+from tests.support.transport.harness import acknowledge, append
 
 OPTIONS = TransportOptions()
 

@@ -9,7 +9,7 @@ import pytest
 from anchor.raft.messages import AppendEntries, AppendEntriesResponse, Message
 from anchor.transport.options import TransportOptions
 from anchor.transport.outgoing.append_outbox import AppendOutbox, out_of_band_heartbeat
-from tests.replica.replicas import World, put
+from tests.support.node.replicas import World, put
 
 pytestmark = pytest.mark.system
 

@@ -26,10 +26,10 @@ from anchor.transport.rpc.client import ClientCall, Connector
 from anchor.transport.rpc.connection import LIMITS
 from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import MAX_CONNECTIONS, Method, RpcServer, ServerCall
-from tests.http2.messages import with_prefix
+from tests.support.transport.grpc_messages import with_prefix
+from tests.support.transport.harness import ResponseIterator, running_network
 from tests.support.waiting import run_until
 from tests.transport.grpcio import FAIL, MANY, ONE
-from tests.transport.harness import ResponseIterator, running_network
 from tests.transport.rpc.support import LIMIT, echo_methods, soon
 
 GRPCIO = [sys.executable, "-m", "tests.transport.grpcio"]

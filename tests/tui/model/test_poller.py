@@ -16,7 +16,7 @@ from anchor.tui.model.poller import (
     PollResult,
     StatusReceived,
 )
-from tests.client.fakes import FakeNode, problem
+from tests.support.client.fakes import FakeNode, problem
 
 TIMEOUT_SECONDS = 20.0
 

@@ -12,7 +12,7 @@ import pytest
 
 from anchor.tui.model import watcher
 from anchor.tui.model.watcher import MAX_LINES, KeysChanged, KeyWatch, WatchThread
-from tests.client.fakes import FakeNode, Reply, json_reply, repeating_last
+from tests.support.client.fakes import FakeNode, Reply, json_reply, repeating_last
 
 TIMEOUT_SECONDS = 60.0
 

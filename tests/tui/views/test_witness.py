@@ -3,7 +3,7 @@
 import pytest
 
 from anchor.tui.commands import removal_consequences
-from tests.diagnostics.doctor.reports import witness_field
+from tests.support.diagnostics.doctor_reports import witness_field
 from tests.tui import clusters
 from tests.tui.fake_dashboard import FakeDashboard
 

@@ -20,7 +20,7 @@ from anchor.backup.timelines import timeline_id
 from anchor.fsm import Write
 from anchor.raft import SnapshotMetadata
 from tests.backup.continuous.model.world import IDENTITIES, Process, World, keys_in
-from tests.fsm.random_log import backup_records
+from tests.support.fsm.random_log import backup_records
 
 EVENTS = 30
 SETTLE_SECONDS = 40

@@ -41,9 +41,9 @@ from anchor.node.snapshots.snapshots import Thresholds
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.storage.log.stable import Identity
 from tests.backup.continuous.harness import DirectUploader
-from tests.fsm.random_log import START_SECONDS, backup_records
-from tests.fsm.stores import DictStore
-from tests.storage.log.memory_log import MemoryLog
+from tests.support.fsm.random_log import START_SECONDS, backup_records
+from tests.support.fsm.stores import DictStore
+from tests.support.storage.memory_log import MemoryLog
 
 THRESHOLDS = Thresholds(8, 100)  # the log is held up to about 25 entries
 KEY_BACKUP_SECONDS = 6  # a node may upload and stop before its backup for other recipients is done

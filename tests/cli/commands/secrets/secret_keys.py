@@ -6,7 +6,7 @@ import pytest
 
 from anchor.client.encryption import decrypt, encrypt
 from anchor.conventions.text import is_encrypted
-from tests.backup.locations.keys import new_identity
+from tests.support.backup.location_keys import new_identity
 
 SECRET = b"hunter2-marker"
 

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from anchor.cli.commands.secrets import keygen
-from tests.cli.processes import environment, run
+from tests.support.cli.processes import environment, run
 
 pytestmark = pytest.mark.system
 

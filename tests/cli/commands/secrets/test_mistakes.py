@@ -11,10 +11,10 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.remote.secrets import has_stray_newline
 from anchor.client.encryption import encrypt
 from tests.cli.commands.secrets.secret_keys import SECRET, ann, key, opened
-from tests.cli.in_process import anchor, app, client, endpoint
-from tests.cli.processes import COMMAND, environment, on_terminal
-from tests.docs.pages import ROOT
-from tests.past.document import commands_in
+from tests.support.cli.in_process import anchor, app, client, endpoint
+from tests.support.cli.processes import COMMAND, environment, on_terminal
+from tests.support.docs.document import commands_in
+from tests.support.docs.pages import ROOT
 
 __all__ = ["anchor", "ann", "app", "client", "endpoint", "key"]
 

@@ -8,8 +8,8 @@ import pytest
 
 from anchor.client.encryption import encrypt
 from tests.cli.commands.secrets.secret_keys import SECRET, ann, bob, key, opened
-from tests.cli.in_process import anchor, app, client, endpoint
-from tests.cli.processes import COMMAND, environment, run
+from tests.support.cli.in_process import anchor, app, client, endpoint
+from tests.support.cli.processes import COMMAND, environment, run
 
 __all__ = ["anchor", "ann", "app", "bob", "client", "endpoint", "key"]
 

@@ -16,11 +16,11 @@ from anchor.client.core.operations import Operations
 from anchor.client.editing import save_edit
 from anchor.client.encryption import decrypt, encrypt
 from anchor.conventions.text import ENCRYPTED_PREFIX, ENCRYPTION_MARKER
-from tests.backup.locations.keys import age_program
 from tests.cli.commands.secrets.secret_keys import SECRET, ann, bob, key, opened
-from tests.cli.in_process import anchor, app, client, endpoint
-from tests.cli.processes import run
-from tests.client.fakes import FakeNode
+from tests.support.backup.location_keys import age_program
+from tests.support.cli.in_process import anchor, app, client, endpoint
+from tests.support.cli.processes import run
+from tests.support.client.fakes import FakeNode
 
 __all__ = ["anchor", "ann", "app", "bob", "client", "endpoint", "key"]
 

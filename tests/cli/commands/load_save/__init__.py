@@ -1,0 +1,1 @@
+"""Tests of ``anchor.cli.commands.load_save``."""

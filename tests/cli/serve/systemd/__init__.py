@@ -1,1 +1,0 @@
-"""Tests of anchor.cli.serve.systemd."""

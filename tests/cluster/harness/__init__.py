@@ -1,1 +1,0 @@
-"""Load generators, checkers and fault injection for real clusters."""

@@ -1,0 +1,181 @@
+"""The pages on security, backups, members, monitoring and the witness."""
+
+import json
+import re
+
+import pytest
+
+from tests.manual_commands.cluster import PASSWORD
+from tests.support.cluster.secure import request_as
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.extended
+
+MACHINE_CHECKS = {"disk_latency", "disk_space", "round_trips"}  # a busy machine makes them warn
+
+
+def members(shell):
+    return sorted(re.findall(r"^node\d", shell.run("./anchor.pyz members"), re.MULTILINE))
+
+
+def findings(report):
+    return set(re.findall(r"^(?:WARN|FAIL) +(\w+)", report, re.MULTILINE)) - MACHINE_CHECKS
+
+
+def test_security(page, shell, past):
+    node = past.nodes[0]
+    page.run("ready")
+    old_token = page.run("TOKEN=")
+    assert [page.run("app/billing/rate") for _ in range(2)] == ["OK", "19"]
+    shell.variables["ANCHOR_ENDPOINTS"] = ",".join(each.url for each in past.nodes)
+    assert "node1" in page.run("--token-file", {"admin.token": "secure/admin.token"})
+
+    (old_id,) = re.findall(r"^(\S+) +billing", page.run("token list"), re.MULTILINE)
+    page.run("billing.new")
+    page.run("token revoke", {"OLD_ID": old_id})
+    token = shell.read("billing.token").strip()
+    assert [request_as(node, each, "GET", "/kv/app/x") for each in (old_token, token)] == [401, 200]
+    page.run("--write app/invoices/")
+    page.run("user revoke")
+    assert re.findall(r"app/[\w/]*", page.run("user show")) == ["app/", "app/invoices/"]
+    scrape = {"Authorization": f"Bearer {page.run('token new monitoring')}"}
+    assert b'service="mail"' in node.request("GET", "/metrics", headers=scrape)[2]
+    assert "grafana" in page.run("members && ./anchor.pyz user list")
+    assert "grafana" in page.run("token list")
+    page.run("user remove billing")
+    assert request_as(node, token, "GET", "/kv/app/x") == 401
+    page.run("> billing.token")
+    assert "app/x" in page.run("ls app/")
+
+    login = json.loads(page.run("auth/authenticate", {"pw": PASSWORD}))["token"]
+    token = page.run("plain_login_", {"plain_login_…": f"{login} env -u ANCHOR_TOKEN_FILE"})
+    assert request_as(node, token, "GET", "/kv/app/x") == 200
+
+    past.nodes.pop().kill()
+    page.run("member remove")
+    page.run("secure add")
+    usual_flags = f"--backup-to {past.archive} --backup-continuous"
+    start = page.take("--id node4", {"--host 0.0.0.0 --advertise host4": "--host 10.0.0.4"})
+    with shell.running(f"{start} {usual_flags}"):
+        shell.run("./anchor.pyz ready --wait 2m --endpoints 10.0.0.4:8001")
+        assert members(shell) == ["node1", "node2", "node4"]
+        etcdctl = f"etcdctl --endpoints 10.0.0.4:8001 --user app:{PASSWORD}"
+        assert shell.run(f"{etcdctl} get app/x") == "app/x\nfrom-etcd"
+        assert request_as(node, login, "GET", "/kv/app/x") == 200
+        # ANCHOR_ENDPOINTS still names the removed node.
+        assert findings(shell.run("./anchor.pyz doctor")) == {"connection"}
+    page.omit(  # tests/cluster/security runs them
+        "Recovering a lost root password", "Replacing a lost certificate", "Rotating the CA"
+    )
+    page.omit("Renewing certificates")  # tests/packaging/test_production.py runs it
+    page.omit(  # what is left of these sections sets up a new cluster
+        "Trying it on one machine",
+        "Passwords without TLS",
+        "Creating certificates with openssl",
+    )
+
+
+def test_backups(page, shell, past, admin):
+    page.omit("Recovering under systemd")  # tests/packaging runs it
+    page.omit("Discarding an entry")  # tests/released/test_failed_entry.py covers it
+    page.run("snapshot save")
+    assert re.search(rf"KEYS +{len(admin.keys().entries)}\n", page.run("info all.backup"))
+    assert "All of it was verified." in page.run("info /mnt/nas/backups")
+
+    shell.log_in("app")
+    (change,) = page.run("log app/").splitlines()
+    revision = {"4710": change.split()[0]}
+    page.run("export --prefix", revision)
+    assert '"archived"' in shell.read("old.jsonl")
+    shell.confirm(page.take("revert", revision))
+    assert admin.get("app/flag") == b"archived"
+    past.wait_until_archived()
+
+    def check(before):
+        past.wait_until_healthy()
+        with past.client("app") as client:
+            assert client.get("app/flag") == b"recent"
+            written = client.put("app/new", f"later than {before}").revision
+        assert written > before
+        past.wait_until_archived()
+        shell.run("./anchor.pyz diff --from 10m", code=1)  # the history has just begun
+        start = re.search(r"has the revisions from (\d+)", shell.errors)[1]
+        assert "+later" in shell.run(f"./anchor.pyz diff --from {start}")
+        assert "app/new" in shell.run("./anchor.pyz log --since 1h")
+        assert findings(shell.run("./anchor.pyz doctor")) == set()
+        return written
+
+    shell.log_in("admin")
+    newest = admin.keys().revision
+    host = {"host1": "127.0.0.1"}
+    for part, changes in ("restore /mnt", {"--to 1m": "--to 1h"}), ("restore all.backup", {}):
+        for node in past.nodes:
+            node.lose_disk()
+        page.run(part, host | changes)
+        past.start()
+        newest = check(newest)
+
+    past.wait_until_caught_up()
+    past.kill_all()
+    assert "127.0.0.1:7001" in page.run("--show")
+    page.run("cp -a")
+    page.run("--members", {"recover": "recover --yes"})
+    page.run("rm -rf ./data/node2")
+    page.run("rm -rf ./data/node3")
+    past.start()
+    check(newest)
+    assert page.run("pyz members").count("follower") == 2
+
+
+def test_membership(page, shell, past):
+    page.omit("Subcommands on an installed node's host")  # tests/packaging runs it
+    shell.run("./anchor.pyz secure add secure --node node4=localhost --node node5=localhost")
+    unused, learner = past.new_node("node4", 7004), past.new_node("node5", 7005, "--learner")
+    unused._peers = []
+    past.nodes.append(unused)
+    unused.start()
+    shell.run(f"./anchor.pyz ready --wait 2m --endpoints {unused.url}")
+    page.run("/join")
+    past.wait_until_healthy()
+    assert page.run("member add") == "OK"
+    assert len(json.loads(page.run("/status"))["peers"]) == 3
+    past.nodes.append(learner)
+    learner.start()
+    eventually("it has joined", lambda: (learner.status() or {}).get("role") == "learner")
+    page.run("/members")
+    shell.variables["ANCHOR_ENDPOINTS"] = learner.url
+    assert members(shell) == ["node3", "node4", "node5"]
+    page.run("/remove", {"host1": "host3"})
+    assert page.run("member remove") == "OK"
+    assert members(shell) == ["node3", "node5"]
+    shell.run("./anchor.pyz put app/flag moved")
+    past.wait_until_archived()
+    assert '"moved"' in shell.run(f"./anchor.pyz export --prefix app/ --archive {past.archive}")
+
+
+def test_monitoring(page, shell, past):
+    shell.log_in("prometheus")
+    report = page.run("doctor")
+    assert findings(report) == set()
+    assert "node0" not in report + shell.run("curl -f localhost:8002/metrics")
+    assert json.loads(shell.run("curl localhost:8001/cluster"))["health"] == "healthy"
+    shell.log_in("admin")
+    assert findings(shell.run("./anchor.pyz doctor --bundle support.tar.gz")) == set()
+    bundle = shell.run("tar -xzOf support.tar.gz")
+    assert "node1" in bundle
+    assert "from-etcd" not in bundle
+    assert past.nodes[0].token not in bundle
+    page.omit("Collecting metrics")  # tests/packaging/test_monitoring.py runs them
+
+
+def test_witness(page, shell, past, admin):
+    shell.run("./anchor.pyz member remove node3")
+    past.nodes.pop().stop()
+    shell.run('mkdir witness && ./anchor.pyz witness set "$PWD/witness"')
+    status = page.take("witness status")
+    eventually("both nodes use it", lambda: shell.run(f"{status} || true").count(" ok ") == 2)
+    page.run("export")
+    page.run("kill -9")
+    page.run("put greeting")
+    assert admin.get("greeting") == b"hello"
+    assert "writes are only on node2" in page.run("witness status", code=1)

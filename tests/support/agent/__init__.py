@@ -1,0 +1,1 @@
+"""Hosts, instances and proxies, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""Servers, stores and users, shared by several test directories."""

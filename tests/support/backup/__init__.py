@@ -1,0 +1,1 @@
+"""Backup files, archives and keys, shared by several test directories."""

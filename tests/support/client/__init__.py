@@ -1,0 +1,1 @@
+"""Fake nodes and adapters, shared by several test directories."""

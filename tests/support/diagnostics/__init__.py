@@ -1,0 +1,1 @@
+"""Reports and findings of ``doctor``, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""Servers and clients of etcd's API, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""Fake gRPC servers, and clients at the level of HTTP/2."""

@@ -1,0 +1,1 @@
+"""State machines, entries and a reference model, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""Containers and their network, shared by several test directories."""

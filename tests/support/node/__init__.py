@@ -1,0 +1,1 @@
+"""Parts of a node in the test process, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""The built file and the image, shared by several test directories."""

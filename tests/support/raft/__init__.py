@@ -1,0 +1,1 @@
+"""Simulated Raft cores, disks and networks, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""The releases, and ways to run them, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""Certificates and issuers, shared by several test directories."""

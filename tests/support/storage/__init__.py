@@ -1,0 +1,1 @@
+"""Logs and data directories, shared by several test directories."""

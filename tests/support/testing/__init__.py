@@ -1,0 +1,1 @@
+"""Programs that use ``anchor.testing``, shared by several test directories."""

@@ -1,0 +1,1 @@
+"""Transports on loopback, shared by several test directories."""
