@@ -7,6 +7,7 @@ others. The blocks lie below the kernel's ephemeral range.
 
 from __future__ import annotations
 
+import atexit
 import random
 import socket
 from collections import deque
@@ -70,6 +71,7 @@ def _is_free(port: int) -> bool:
 
 
 _ports = Ports()
+atexit.register(_ports.close)
 
 
 def consecutive_ports(count: int) -> int:
