@@ -51,7 +51,8 @@ SECTIONS = {
     each.__name__: each
     for each in (apiserver, failover, clients, distance, disks, production, growth, footprint)
 }
-MIN_SAVED_RUNS, MIN_SAVED_SECONDS = 5, 5.0  # for the workloads
+MIN_SAVED_RUNS = 3
+MIN_SAVED_SECONDS = 2.0  # for the workloads
 OWN_DEFAULTS = {  # of a section that is measured alone
     "distance": {"runs": 3, "seconds": 1.0},  # latency varies less than a rate
     "disks": {"seconds": 2.0},  # the disks keep in memory all that is written
@@ -134,11 +135,11 @@ def parse() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("names", nargs="*", metavar="NAME", help=f"a section, or a workload: {', '.join(ROWS)}")
-    add("--runs", type=int, default=MIN_SAVED_RUNS, help="per row and store (5; distance alone: 3)")
+    add("--runs", type=int, default=5, help="per row and store (5; distance alone: 3)")
     add(
         "--seconds",
         type=float,
-        default=MIN_SAVED_SECONDS,
+        default=5.0,
         help="per run (5; alone, distance 1, disks 2, production 3)",
     )
     add("--round-trips", type=int, nargs="+", metavar="MS", help="of distance (2 10 60)")
@@ -200,17 +201,18 @@ def problem_with(arguments: argparse.Namespace) -> str | None:
             "--save is only for the standard workloads, failover, clients, distance, disks, "
             "production and footprint"
         )
-    is_short = arguments.runs < MIN_SAVED_RUNS or arguments.seconds < MIN_SAVED_SECONDS
-    if arguments.save and is_short and names & ROWS.keys():
-        return f"--save needs at least {MIN_SAVED_RUNS} runs of {MIN_SAVED_SECONDS:g} s"
+    is_short = arguments.seconds < MIN_SAVED_SECONDS and names & ROWS.keys()
+    if arguments.save and (is_short or arguments.runs < MIN_SAVED_RUNS):
+        return (
+            f"--save needs at least {MIN_SAVED_RUNS} runs, and for the workloads at least "
+            f"{MIN_SAVED_SECONDS:g} s per run"
+        )
     return None
 
 
 def problem_with_sections(arguments: argparse.Namespace) -> str | None:
     """Return what is wrong with the options that only some sections take, if anything."""
     sections, deployments = SECTIONS.keys() & arguments.names, {"disks", "production"}
-    if arguments.save and arguments.runs < MIN_SAVED_RUNS and sections & deployments:
-        return f"--save needs at least {MIN_SAVED_RUNS} runs"
     if arguments.disk and (arguments.save or sections - deployments):
         return "--disk is for workloads and the sections disks and production, without --save"
     if arguments.backup_continuous and "production" in arguments.names:

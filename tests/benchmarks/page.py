@@ -10,6 +10,7 @@ import argparse
 import re
 from pathlib import Path
 
+from tests.benchmarks.comparison.results import Row
 from tests.benchmarks.publishing import chart, deployments, overload, saved, summary, tables
 from tests.support.cluster.processes import ROOT
 
@@ -20,46 +21,46 @@ PAGES = [
 CHART = ROOT / "examples/speed.svg"
 OVERLOAD_PLOT = ROOT / "examples/overload.svg"
 TABLES = {  # the formatter of each published section
+    "disks": deployments.disk_rates,
     "workloads": tables.rates,
     "failover": tables.gaps,
     "clients": tables.waits,
     "footprint": tables.values,
     "distance": tables.latencies,
-    "disks": deployments.disk_rates,
     "production": deployments.production,
     "overload": overload.tabulate,
 }
+EXCERPTS = {  # further tables, each with its section and its formatter
+    "disk-ratios": ("disks", deployments.disk_ratios),
+    "groups": ("workloads", tables.groups),
+    "costs": ("workloads", tables.costs),
+}
+NOT_MEASURED = "This has not been measured yet."
 MARKED = re.compile(r"(<!-- measured: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 
 
 def blocks() -> dict[str, str]:
-    """Return the text for each marker."""
-    all_setups = (setup for section in TABLES for _, setup in saved.load(section))
-    found = dict.fromkeys([*TABLES, "disk-ratios"], "This has not been measured yet.")
-    found |= {"summary": _summary(), "machine": tables.machine(all_setups)}
-    for section, tabulate in TABLES.items():
-        if not (entries := saved.load(section)):
-            continue
-        rows, setups = zip(*entries, strict=True)
-        caption = tables.origin(rows, setups)
-        found[section] = f"{tabulate(rows)}\n\n{caption}"
-        if section == "workloads":
-            found["costs"] = tables.costs(rows)
-            found["groups"] = f"{tables.groups(rows)}\n\n{caption}"
-        if section == "disks":
-            found["disk-ratios"] = f"{deployments.disk_ratios(rows)}\n\n{caption}"
-    return found
+    """Return the text for each marker. The tests check that all results share one setup."""
+    setups = {section: setup for section in TABLES for _, setup in saved.load(section)}
+    found = dict.fromkeys([*TABLES, *EXCERPTS, "summary", "machine", "runs"], NOT_MEASURED)
+    if not setups:
+        return found
+    found |= {section: TABLES[section](_rows(section)) for section in setups}
+    for marker, (section, tabulate) in EXCERPTS.items():
+        if section in setups:
+            found[marker] = tabulate(_rows(section))
+    runs = ([f"`{name}`", tables.runs(_rows(name), setup)] for name, setup in setups.items())
+    short = summary.tabulate(_rows(*summary.RATE_SECTIONS), _rows(*summary.COST_SECTIONS))
+    setup, *_ = setups.values()
+    return found | {
+        "summary": f"{short}\n\n{summary.conditions(setup)}",
+        "machine": tables.conditions(setup),
+        "runs": tables.table(["Section", "Runs of each row and store"], runs),
+    }
 
 
-def _summary() -> str:
-    sections = [saved.load(section) for section in summary.SECTIONS]
-    workloads, *others = ([row for row, _ in entries] for entries in sections)
-    on_disks = saved.load("disks")
-    table = summary.tabulate(
-        workloads, [row for row, _ in on_disks], [row for rows in others for row in rows]
-    )
-    setups = [setup for entries in sections for _, setup in entries]
-    return f"{table}\n\n{summary.conditions(setups, [setup for _, setup in on_disks])}"
+def _rows(*sections: str) -> list[Row]:
+    return [row for section in sections for row, _ in saved.load(section)]
 
 
 def render() -> dict[Path, str]:
@@ -70,8 +71,8 @@ def render() -> dict[Path, str]:
         return f"{match[1]}{texts[match[2]]}\n{match[4]}" if match[2] in texts else match[0]
 
     files = {path: MARKED.sub(fill, path.read_text()) for path in PAGES}
-    files[OVERLOAD_PLOT] = overload.plot([row for row, _ in saved.load("overload")])
-    return files | {CHART: chart.draw([row for row, _ in saved.load("workloads")])}
+    files[OVERLOAD_PLOT] = overload.plot(_rows("overload"))
+    return files | {CHART: chart.draw(_rows("workloads"))}
 
 
 def write() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 
 import pytest
 
@@ -42,6 +43,19 @@ def test_the_published_figures_are_those_of_the_saved_results():
     assert markers == page.blocks().keys()
 
 
+def test_all_saved_results_come_from_the_same_versions_and_machine():
+    sections = defaultdict(set)
+    for section in page.TABLES:
+        for _, setup in saved.load(section):
+            sections[setup.version, setup.etcd, setup.machine].add(section)
+    assert len(sections) == 1, f"repeat the older sections with --save: {dict(sections)}"
+
+
+@pytest.mark.parametrize("section", page.TABLES)
+def test_a_published_section_has_results_with_the_same_runs(section):
+    assert len({(setup.runs, setup.seconds) for _, setup in saved.load(section)}) == 1
+
+
 def test_the_table_shows_medians_and_their_ratio():
     assert tables.rates(ROWS).splitlines()[2:] == [
         "| Put | 4 | 12,300 | 1,540 | 7.99 | 8.00 to 56.00 |",
@@ -73,21 +87,20 @@ def test_bytes_written_are_the_mean_over_all_requests():
     assert str(row).endswith("disk ratio 0.50")
 
 
-def test_the_summary_adds_the_worst_workload_of_each_kind_of_disk():
+def test_the_summary_starts_with_a_journal_and_adds_the_worst_workload():
     killed = Row("killed", "", 0, {OURS: [{"value": 2}], ETCD: [{"value": 1}]})
-    worst = "(anchor's worst of 4 workloads)"
-    text = summary.tabulate([*ROWS, compared("lock", 2, 3)], ON_DISKS, [killed])
+    text = summary.tabulate([*ON_DISKS, *ROWS, compared("get", 2, 3)], [killed])
     assert text.splitlines()[2:] == [
-        "| Put, 4 clients, fast disk | 12,300/s | 1,540/s |",
-        "| List, 4 clients, fast disk (anchor's worst of 3 workloads) | 1.00/s | 2.00/s |",
-        "| Put, 4 clients, 1 ms disk with ext4 | 9.00/s | 10.0/s |",
-        f"| Update, 4 clients, 1 ms disk with XFS {worst} | 7.00/s | 10.0/s |",
+        "| Put, 4 clients, ext4 | 9.00/s | 10.0/s |",
+        "| List, 4 clients (anchor's worst of 7 workloads) | 1.00/s | 2.00/s |",
+        "| Get, 4 clients | 2.00/s | 3.00/s |",
         "| Failover after the leader crashes | 2.00 s | 1.00 s |",
     ]
 
 
 def test_every_row_of_the_summary_has_a_saved_result():
-    names = {row.name for section in summary.SECTIONS for row, _ in saved.load(section)}
+    sections = *summary.RATE_SECTIONS, *summary.COST_SECTIONS
+    names = {row.name for section in sections for row, _ in saved.load(section)}
     assert {*summary.RATES, *summary.COSTS} <= names
 
 
@@ -110,10 +123,9 @@ def test_latencies_have_a_column_for_each_round_trip():
     ]
 
 
-def test_a_caption_names_the_versions_and_the_runs():
-    assert " ".join(tables.origin(ROWS, [SETUP]).split()) == (
-        "Measured with anchor 1.2.3 against etcd 3.5.0 in 3 runs of 2 s, on 2 cores of Abacus."
-    )
+def test_only_runs_that_measure_a_rate_have_a_length():
+    killed = Row("killed", "", 0, {OURS: [{"value": 2}]})
+    assert [tables.runs(rows, SETUP) for rows in (ROWS, [killed])] == ["3 of 2 s", "3"]
 
 
 @pytest.mark.parametrize(

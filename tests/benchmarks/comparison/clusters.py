@@ -122,6 +122,12 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)  # the clock ID of clock_getcpuclockid(3)
 
 
+def _cpu_seconds_of_exited_children(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
+    user_ticks, system_ticks = map(int, fields[13:15])  # cutime and cstime in proc_pid_stat(5)
+    return (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+
+
 class Member:
     """A server in its network namespace."""
 
@@ -272,6 +278,7 @@ class Cluster:
             for pid in children_of(member.main_pid()):
                 with suppress(OSError):  # the process of a full backup exits
                     total += cpu_seconds(pid)
+            total += _cpu_seconds_of_exited_children(member.main_pid())
         return total
 
     def written_bytes(self) -> int:

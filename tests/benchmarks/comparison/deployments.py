@@ -12,7 +12,6 @@ from tests.benchmarks.comparison.workloads import KIB, ROWS, Workload
 
 DISK_ROWS = {
     "put-1": ROWS["put-1"],
-    "put-2k-1": Workload("put", 1, 2 * KIB),
     "put-8k-1": Workload("put", 1, 8 * KIB),
     "update-1": ROWS["update-1"],
     "put": ROWS["put"],

@@ -61,7 +61,7 @@ class Workload(NamedTuple):
             "count": f"Count {self.keys:,} keys",
             "watch": f"Events to {self.watchers:,} watchers",
             "lock": "Lock and unlock",
-            "txn": "Compare, put 2 keys and get 1",
+            "txn": "Transaction of 2 puts and a get",
             "prefix": "Prefix of 10 keys",
             "gateway": "Prefix of 10 keys as JSON",
             "lease": "Grant, put and revoke",

@@ -24,7 +24,7 @@ APIS = {"grpc": "gRPC", "json": "JSON", "http": "HTTP"}
 KINDS = {"put": "Puts", "txn": "Transactions", "range": "Ranges"}
 ROWS = [f"{api}-{kind}" for api in APIS for kind in KINDS]
 PLOTTED_LOADS = 0.5, 1, 2, TABULATED_LOAD
-CAPACITY_SECONDS = 6
+CAPACITY_SECONDS = 4
 LIGHT_ADDRESS = "10.244.255.254"
 MEMBER_CORE, CLIENT_CORE = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 
@@ -67,7 +67,7 @@ def measure(program, store, row, options):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("rows", nargs="*", metavar="ROW", default=ROWS, help=", ".join(ROWS))
-    parser.add_argument("--seconds", type=float, default=20, help="of the highest load")
+    parser.add_argument("--seconds", type=float, default=15, help="of the highest load")
     parser.add_argument("--loads", type=float, nargs="+", help="multiples of the capacity")
     parser.add_argument("--hook", default="", help="a profiler's command, which gets $LEADER")
     other = parser.add_mutually_exclusive_group()

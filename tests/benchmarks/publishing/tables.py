@@ -31,12 +31,6 @@ def paragraph(text: str) -> str:
     return textwrap.fill(text, WIDTH, break_on_hyphens=False)
 
 
-def listed(items: Iterable[object], conjunction: str = "and") -> str:
-    """List the distinct items as in a sentence."""
-    *others, last = dict.fromkeys(map(str, items))
-    return f"{', '.join(others)} {conjunction} {last}" if others else last
-
-
 def both(row: Row, figure: str) -> list[str]:
     """Format a figure of anchor and of etcd."""
     return [number(row.typical(store, figure)) for store in _STORES]
@@ -60,30 +54,18 @@ def label(row: Row) -> str:
     return f"{row.title}, {row.clients} client{'s' * (row.clients > 1)}"
 
 
-def origin(rows: Sequence[Row], setups: Sequence[Setup]) -> str:
-    """State which versions were measured, for how long, and on which processors."""
-    has_etcd = any(ETCD in row.samples for row in rows)
-    etcd = f" against etcd {listed(setup.etcd for setup in setups)}" if has_etcd else ""
-    runs = listed((setup.runs for setup in setups), "or")
-    length = ""
-    if "rate" in rows[0].samples[OURS][0]:
-        length = f" of {listed((f'{setup.seconds:g}' for setup in setups), 'or')} s"
-    versions = listed(setup.version for setup in setups)
+def conditions(setup: Setup) -> str:
+    """State which versions were measured, and on which machine."""
     return paragraph(
-        f"Measured with anchor {versions}{etcd} in {runs} run{'s' * (runs != '1')}{length}, "
-        f"on {processors(setups)}."
+        f"All tables show anchor {setup.version} and etcd {setup.etcd}, measured on "
+        f"{setup.machine}."
     )
 
 
-def processors(setups: Iterable[Setup]) -> str:
-    """List the processors of the measurements."""
-    return listed((setup.machine.partition(" with ")[0] for setup in setups), "or")
-
-
-def machine(setups: Iterable[Setup]) -> str:
-    """State on which machines the measurements ran."""
-    machines = ", or on ".join(dict.fromkeys(setup.machine for setup in setups))
-    return paragraph(f"The measurements ran on {machines}.")
+def runs(rows: Sequence[Row], setup: Setup) -> str:
+    """State how often and for how long each row was measured."""
+    length = f" of {setup.seconds:g} s" if "rate" in rows[0].samples[OURS][0] else ""
+    return f"{setup.runs}{length}"
 
 
 def groups(rows: Sequence[Row]) -> str:
