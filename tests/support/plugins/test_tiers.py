@@ -36,6 +36,9 @@ pytestmark = [
     pytest.mark.system,
 ]
 def test_in_module(): pass
+EMBEDDED = '''
+pytestmark = pytest.mark.extended
+'''
 """,
     "tests/soak/conftest.py": "import os; assert 'SMALL_ENVIRONMENT' not in os.environ",
     "tests/soak/test_short.py": """

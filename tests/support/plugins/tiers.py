@@ -85,7 +85,7 @@ def _tier_of(item: pytest.Item) -> str:
 def _tiers_in(file: Path) -> set[str]:
     """Return the tiers that a file's markers can give its tests, without importing it."""
     source = file.read_text(encoding="utf-8")
-    markers = "".join(_MODULE_MARKERS.findall(source))
+    markers = "".join(_MODULE_MARKERS.findall(source)[:1])  # Later ones are inside strings.
     lowest = max((rank for rank, name in enumerate(TIERS) if f"mark.{name}" in markers), default=0)
     return {TIERS[lowest], *(name for name in TIERS[lowest:] if f"mark.{name}" in source)}
 
