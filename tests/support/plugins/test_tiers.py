@@ -8,8 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.plugins.tiers import TIERS
-
 pytestmark = pytest.mark.system
 
 ROOT = Path(__file__).parents[3]
@@ -126,14 +124,20 @@ def test_ci_fails_a_skipped_test_and_a_default_test_that_starts_a_process(run_su
     }
 
 
-def collected(*arguments):
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", *arguments]
-    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    return [line for line in output.splitlines() if line.startswith("tests/") and "::" in line]
+@pytest.mark.parametrize(
+    "source",
+    [
+        'EMBEDDED = """\npytestmark = pytest.mark.extended\n"""\ndef test_hidden(): pass',
+        "from pytest import mark as m\n@m.system\ndef test_hidden(): pass",
+    ],
+    ids=["embedded", "aliased"],
+)
+def test_a_test_that_no_tier_would_run_stops_the_run(run_suite, tmp_path, source):
+    (tmp_path / "tests/test_hidden.py").write_text(source)
+    assert run_suite("--tier=all") == {}
 
 
-@pytest.mark.extended
-def test_the_tiers_partition_the_real_tests():
-    by_tier = [collected(f"--tier={tier}") for tier in TIERS]
-    assert all(by_tier)
-    assert sorted(test for tests in by_tier for test in tests) == sorted(collected("--tier=all"))
+def test_each_real_test_is_imported_by_its_tier():
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-qq", "--tier=all"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-2000:] + done.stderr

@@ -100,6 +100,12 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    for item in items:
+        if _tier_of(item) not in {*_tiers_in(item.path), EXTENDED}:  # that tier imports all files
+            raise pytest.UsageError(
+                f"a run of the {_tier_of(item)} tier would not import {item.nodeid}. Write its "
+                "marker in that file, and let the first `pytestmark` there be the file's own"
+            )
     if (tier := config.getoption("tier")) != ALL:
         items[:] = [item for item in items if _tier_of(item) == tier]
 
