@@ -8,7 +8,6 @@ import tempfile
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from functools import cache
 from pathlib import Path
 
 from tests.benchmarks.comparison import client
@@ -16,7 +15,7 @@ from tests.benchmarks.comparison.clusters import Anchor, running
 from tests.benchmarks.comparison.workloads import Workload
 from tests.benchmarks.counts import lockstep
 from tests.benchmarks.counts.member.sitecustomize import START, STOP
-from tests.support.programs.debian import unpack_packages
+from tests.support.programs import strace
 
 UNITS = "bytecodes", "calls", "system calls"
 # The waits for other threads depend on the machine's load.
@@ -27,17 +26,10 @@ Counts = dict[str, Counter[str]]
 """The work of one request, summed over the members: by unit, and then by function."""
 
 
-@cache
-def _strace() -> list[str]:
-    root = unpack_packages("bookworm", "strace", with_libraries=True)
-    libraries = ":".join(map(str, root.glob("**/lib/*-linux-gnu")))
-    return ["env", f"LD_LIBRARY_PATH={libraries}", str(root / "usr/bin/strace")]
-
-
 def count(store: Anchor, workload: Workload) -> Counts:
     """Run a workload that has ``waves`` on a new cluster."""
     client.program()  # fetched now, because ``running`` leaves the network
-    _strace()
+    strace.command()
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         store = store._replace(command_prefix=lockstep.command_prefix(directory))
@@ -73,17 +65,17 @@ def _prepare_cluster(endpoints: Sequence[str], workload: Workload) -> None:
 @contextmanager
 def _counting_system_calls(pids: Sequence[int]) -> Iterator[dict[str, int]]:
     """Yield a dictionary, and after the block fill it with the calls of these main threads."""
-    command = [*_strace(), "--summary-only", "--summary-columns=calls,name"]
+    command = [*strace.command(), "--summary-only", "--summary-columns=calls,name"]
     command += [f"--trace=!{_UNCOUNTED}", *(f"--attach={pid}" for pid in pids)]
     totals: dict[str, int] = {}
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as strace:
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         try:
             for _ in pids:
-                if not (line := strace.stderr.readline()).endswith(" attached\n"):
+                if not (line := tracer.stderr.readline()).endswith(" attached\n"):
                     raise SystemExit(f"cannot count system calls: {line}")
             yield totals
         finally:
-            strace.terminate()
-        for calls, *_, name in map(str.split, strace.stderr):
+            tracer.terminate()
+        for calls, *_, name in map(str.split, tracer.stderr):
             if calls.isdigit() and name != "total":
                 totals[name] = int(calls)
