@@ -171,7 +171,8 @@ def test_a_signal_for_the_run_fails_the_job_and_leaves_cron_running(node):
     listing = run("jobs", "jobs/", endpoint).stdout.decode()
     assert " 143 " in listing
     assert "was killed by SIGTERM at" in listing
-    assert b"the job 'jobs/hung' has failed" in run("doctor", endpoint).stdout
+    finding = b"the job 'jobs/hung' has failed"  # A slow search ends after the node's response.
+    eventually("doctor reports it", lambda: finding in run("doctor", endpoint).stdout)
 
 
 def test_a_stop_of_cron_is_no_failure(node):
