@@ -69,7 +69,7 @@ def test_diff_prints_no_secret_and_no_plain_value_beside_one(anchor, client, app
 
 
 def test_diff_shows_an_expiring_key_only_beside_a_setting(anchor, client, staging, prod):
-    client.put(f"{prod}features/a", "off", ttl=600)
+    client.put(f"{prod}features/a", "off", ttl=3600)
     with client.lock(f"{staging}job"):
         out = anchor("diff", staging, prod).out
     assert f"different: features/a ({prod}features/a expires)" in out
@@ -207,7 +207,7 @@ def test_a_script_deletes_only_with_a_flag(anchor, client, staging, prod):
 def test_only_the_own_name_of_a_setting_deletes_it(anchor, client, app, staging, prod):
     client.put(f"{prod}old/a", "1")
     client.put(f"{prod}features/old", "1")
-    client.put(f"{prod}maintenance", "on", ttl=600)
+    client.put(f"{prod}maintenance", "on", ttl=3600)
     client.put(f"{prod}eu/x", "1")
     before, flags = settings(client, prod), ("--yes", "--allow-delete")
     for source, name in (
@@ -303,7 +303,7 @@ def test_a_dry_run_reports_drift_from_a_file(anchor, client, app, secret, tmp_pa
 @pytest.mark.parametrize("is_secret", [False, True])
 def test_a_ttl_on_either_side_is_drift(anchor, client, app, secret, tmp_path, is_secret):
     value, file = secret(b"x") if is_secret else b"x", tmp_path / "shop.jsonl"
-    for stored, wanted in itertools.product([{}, {"ttl": 600}], [{}, {"ttl": "10m"}]):
+    for stored, wanted in itertools.product([{}, {"ttl": 3600}], [{}, {"ttl": "1h"}]):
         client.put(f"{app}k", value, **stored)
         file.write_text(json.dumps({"key": "k", "value": value.decode(), **wanted}))
         result = anchor("import", file, "--prefix", app, "--dry-run", "--exit-code")
@@ -339,7 +339,7 @@ def test_plain_text_replaces_a_secret_only_on_request(anchor, client, staging, p
 
 
 def test_copy_skips_locks_and_other_keys_that_expire(anchor, client, staging, prod):
-    client.put(f"{staging}maintenance", "on", ttl=600)
+    client.put(f"{staging}maintenance", "on", ttl=3600)
     with client.lock(f"{staging}job"):
         assert "skipped 2 keys with a TTL" in anchor("copy", staging, prod, "--yes", "--all").err
     assert settings(client, prod) == PROD | STAGING

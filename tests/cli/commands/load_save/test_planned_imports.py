@@ -75,7 +75,7 @@ def test_prune_needs_a_confirmation(anchor, client, app, config, before):
 
 @pytest.mark.usefixtures("before")
 def test_prune_spares_locks_schedules_and_expiring_keys(anchor, client, app, config):
-    client.put(f"{app}service", "up", ttl=600)
+    client.put(f"{app}service", "up", ttl=3600)
     with client.ticks(f"{app}job", every=0.02) as ticks, client.lock(f"{app}lock") as lock:
         next(ticks)
         assert anchor("import", config, "--prefix", app, "--prune", "--yes").code == 0
@@ -132,7 +132,7 @@ def test_profiles_are_imported_only_once_they_are_chosen(anchor, client, app, tm
 
 
 def test_replacing_an_expiring_key_gives_a_warning(anchor, client, app, config):
-    client.put(f"{app}same", "1", ttl=600)
+    client.put(f"{app}same", "1", ttl=3600)
     assert "replaces 1 key with a TTL" in anchor("import", config, "--prefix", app).err
 
 
