@@ -86,7 +86,7 @@ def refusal(site, reader, command):
     before = starts(site)
     errors = reader.run(f"! {{ {command}; }}", with_errors=True)
     assert starts(site) == before
-    reader.run("./anchor.pyz ready")
+    reader.run("./anchor.pyz ready --wait 2m")
     return errors
 
 
