@@ -11,6 +11,7 @@ from playwright.sync_api import expect
 
 from tests.console.access import dialog, fill_rule, take_token, user_on
 from tests.console.clusters import post
+from tests.console.toasts import record_toasts
 from tests.support.cluster.secure import new_token, request_as
 from tests.support.console.key_store import open_session, press, put, send, submit, value_of
 from tests.support.security.issuers import FakeIssuer
@@ -27,6 +28,12 @@ def node(secure_cluster):
 
 def lines(question, title):
     return question.get_by_role("list", name=title).get_by_role("listitem")
+
+
+def start_new_token(page, name):
+    """The view shows the previous user until it has loaded the one that was just created."""
+    expect(page.locator(".access-heading h2")).to_have_text(name)
+    press(page, "New token")
 
 
 def lose_response(page, label, *, arrives=True):
@@ -68,7 +75,7 @@ def test_a_user_and_its_tokens_are_created(tabs, node):
     press(page, "Create user")
     assert request_as(node, take_token(page, "buttons-new"), "GET", "/kv/buttons/none") == 404
 
-    press(page, "New token")
+    start_new_token(page, "buttons-new")
     page.get_by_label("Expires after").fill("never")
     press(page, "Create token")
     assert request_as(node, take_token(page, "buttons-new"), "GET", "/status") == 403
@@ -120,12 +127,13 @@ def test_a_token_whose_response_is_lost_is_named(tabs, node):
         expect(dialog(page, "The token cannot be shown")).to_contain_text(new)
         known.add(new)
         submit(page, "Close")
-        press(page, "New token")
+        start_new_token(page, "buttons-lost")
 
 
 def test_an_edit_shows_its_effect_and_is_stored(tabs, node, confirm):
     new_token(node, "buttons-edit", "prod/", "prod/db/", "staging/")
     page = tabs.open(node, "access?user=buttons-edit")
+    expect_toast = record_toasts(page)
     press(page, "Edit permissions")
     page.get_by_role("button", name="Remove the rule").nth(1).click()
     fill_rule(page, "All keys", "")
@@ -142,7 +150,7 @@ def test_an_edit_shows_its_effect_and_is_stored(tabs, node, confirm):
     press(page, "Save")
     expect(lines(question, "Loses")).to_have_text(["Write prod/db/*", "Write staging/*"])
     confirm(page, "Change access")
-    expect(page.get_by_text("Saved.")).to_be_visible()
+    expect_toast("Saved.")
     user = user_on(node, "buttons-edit")
     assert (user["read"], user["write"]) == ([{"prefix": "prod/"}, {"prefix": ""}], [])
     send(node, "DELETE", "/users/buttons-edit")
@@ -154,6 +162,7 @@ def test_a_token_is_revoked_and_its_user_is_deleted_and_unblocked(tabs, node, co
     send(node, "PUT", "/issuers/buttons", json.dumps(settings).encode())
     created = post(node, f"/users/{name}/tokens", {"label": "the nightly deployment of the shop"})
     page = tabs.open(node, f"access?user={name}", phone=True)
+    expect_toast = record_toasts(page)
 
     def blocked():
         return json.loads(send(node, "GET", "/users")[1])["blocked"]
@@ -165,18 +174,18 @@ def test_a_token_is_revoked_and_its_user_is_deleted_and_unblocked(tabs, node, co
     press(page, f"Revoke {created['id']}")
     expect(page.get_by_role("dialog")).to_contain_text("cannot be undone")
     confirm(page, "Revoke")
-    expect(page.get_by_text("Revoked.")).to_be_visible()
+    expect_toast("Revoked.")
     assert request_as(node, created["token"], "GET", "/whoami") == 401
 
     press(page, "Delete user")
     expect(page.get_by_role("dialog")).to_contain_text("cannot be undone")
     confirm(page, "Delete")
-    expect(page.get_by_text(f"Deleted {name}.")).to_be_visible()
+    expect_toast(f"Deleted {name}.")
     assert (user_on(node, name), blocked()) == (None, [name])
 
     press(page, "Unblock")
     confirm(page, "Unblock")
-    expect(page.get_by_text("Unblocked.")).to_be_visible()
+    expect_toast("Unblocked.")
     assert blocked() == []
     send(node, "DELETE", "/issuers/buttons")
 
@@ -187,6 +196,7 @@ def test_a_waiter_is_removed_and_a_lock_is_broken(tabs, node, confirm):
     for client, session in sessions.items():
         put(node, keys[client], client, f"?session={session}")
     page = tabs.open(node, "locks?prefix=buttons/")
+    expect_toast = record_toasts(page)
     for client, opener, label, report in (
         ("waiter", "Remove waiter from the queue", "Remove waiter", "Removed the waiter."),
         ("holder", "Break the lock of holder", "Break lock", "Broke the lock."),
@@ -195,7 +205,7 @@ def test_a_waiter_is_removed_and_a_lock_is_broken(tabs, node, confirm):
         expect(page.get_by_role("dialog")).to_contain_text("cannot be undone")
         assert value_of(node, keys[client]) == client.encode()
         confirm(page, label)
-        expect(page.get_by_text(report)).to_be_visible()
+        expect_toast(report)
         assert value_of(node, keys[client]) is None
         send(node, "DELETE", f"/sessions/{sessions[client]}")
 

@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.console.leader_change import save_while_the_leader_changes
+from tests.console.toasts import record_toasts
 from tests.support.ciphertexts import ENCRYPTED, ROTATED
 from tests.support.console.key_store import (
     add_setting,
@@ -60,6 +61,7 @@ def test_a_key_is_created_and_edited(tabs, node):
 def test_the_table_saves_what_was_typed_and_shows_who_changed_it(tabs, node):
     put_values(node, "rows/", {"pool": "1", "same": "a", "theirs": "a", "z": "kept"})
     page = tabs.open(node, "keys?prefix=rows/")
+    expect_toast = record_toasts(page)
     press(page, "Edit")
     add_setting(page, "dropped", "v")
     add_setting(page, "POOL", "v")
@@ -88,7 +90,7 @@ def test_the_table_saves_what_was_typed_and_shows_who_changed_it(tabs, node):
     revision = put(node, "rows/z", "later", message="Unrelated")
     submit(page, "Save")
     assert values_of(node, "rows/") == {"pool": "2", "same": "b", "theirs": "c", "z": "later"}
-    expect(page.get_by_text(f"as revision {revision + 1}")).to_be_visible()
+    expect_toast(f"as revision {revision + 1}")
     expect(setting(page, "pool")).to_contain_text(f"by 127.0.0.1{MARKUP}")
     expect(setting(page, "z")).to_contain_text("Unrelated")
 
@@ -115,6 +117,8 @@ def test_a_row_can_be_reverted_after_a_lost_response(tabs, node):
     for name in "ab":
         setting_field(page, name).fill("new")
     page.route("**/txn", lose_response)
+    page.clock.install(time=0)
+    page.clock.pause_at(3600)  # Cancel does nothing while a retry is in flight.
     press(page, "Review")
     press(page, "Save")
     expect(page.get_by_role("dialog")).to_contain_text("may or may not")
@@ -167,6 +171,7 @@ def test_a_new_key_that_clashes_needs_consent(tabs, node):
     editor(page).fill("2")
     press(page, "Create")
     expect(page.get_by_text("differ only in case")).to_be_visible()
+    expect(page.get_by_label("Save it anyway")).to_be_focused()  # The first attempt has ended.
     assert values_of(node, "twins/") == {"x": "1"}
     page.get_by_label("Save it anyway").check()
     submit(page, "Create")

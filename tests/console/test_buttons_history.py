@@ -7,6 +7,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from tests.console.toasts import record_toasts
 from tests.support.console.key_store import (
     delete,
     go,
@@ -57,21 +58,22 @@ def confirm_and_lose_the_response(page, label):
 def test_a_deletion_and_its_undo_find_out_their_outcome(tabs, node):
     put(node, "bin/lost/k")
     page = tabs.open(node, "keys?key=bin/lost/k")
+    expect_toast = record_toasts(page)
     press(page, "Delete")
     expect(page.get_by_role("dialog")).to_contain_text("You can undo this")
     confirm_and_lose_the_response(page, "Delete")
-    expect(page.get_by_text("Deleted bin/lost/k")).to_be_visible()
+    expect_toast("Deleted bin/lost/k")
     assert value_of(node, "bin/lost/k") is None
 
     undo_newest(page, "bin/lost/")
     confirm_and_lose_the_response(page, "Change 1 key")
-    expect(page.get_by_text("Changed 1 key at revision")).to_be_visible()
+    expect_toast("Changed 1 key at revision")
     assert value_of(node, "bin/lost/k") == b"v"
 
     go(page, "keys?prefix=bin/lost/")
     press(page, "Delete all")
     confirm_and_lose_the_response(page, "Delete")
-    expect(page.get_by_text("Deleted 1 key")).to_be_visible()
+    expect_toast("Deleted 1 key")
     assert value_of(node, "bin/lost/k") is None
 
 
