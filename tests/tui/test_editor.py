@@ -92,8 +92,11 @@ def test_text_is_kept_after_a_conflict_or_a_failure_of_the_editor(client, tmp_pa
     assert (client.get("kept"), file.read_bytes()) == (b"theirs", FILE.replace(b"80", b"8080"))
 
 
-@pytest.mark.parametrize("brackets", [("\x1b[200~", "\x1b[201~"), ("", "")])
-def test_a_paste_is_text_until_enter_is_pressed(client, tmp_path, brackets):
+@pytest.mark.parametrize(
+    ("brackets", "lines"), [(("\x1b[200~", "\x1b[201~"), 2000), (("", ""), 200)]
+)
+def test_a_paste_is_text_until_enter_is_pressed(client, tmp_path, brackets, lines):
+    """Over 2 KiB arrive in parts. Without brackets, a short pause between two ends the paste."""
     client.put("pasted", "port=80")
     with dashboard(client, tmp_path) as terminal:
         assert b"\x1b[?2004h" in terminal.written
@@ -108,7 +111,7 @@ def test_a_paste_is_text_until_enter_is_pressed(client, tmp_path, brackets):
         terminal.until(lambda text: "Delete pasted?" not in text)
         terminal.type(":put pasted ")
         terminal.shows(":put pasted")
-        text = 'a "b"\r\n' * 2000 + "\tit's \u8ba1\r:del pasted\rq"  # arrives in several parts
+        text = 'a "b"\r\n' * lines + "\tit's \u8ba1\r:del pasted\rq"
         terminal.type(text.join(brackets))
         terminal.shows("\\n:del pasted\\nq")
         assert client.get("pasted") == b"port=80"

@@ -9,8 +9,10 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from asciimatics.event import KeyboardEvent
 
 from anchor.tui.terminal import Terminal as OurTerminal
 from tests.support.cli.processes import run
@@ -232,6 +234,14 @@ def test_running_without_a_terminal_gets_a_one_line_error() -> None:
         "anchor: dashboard: this is not a terminal. "
         "Use the status and members subcommands instead.\n"
     )
+
+
+def test_the_parts_of_a_paste_without_brackets_are_joined(monkeypatch: pytest.MonkeyPatch) -> None:
+    parts = [b"a\r", b"\nb\r", b"q"]
+    monkeypatch.setattr("anchor.tui.terminal.select", SimpleNamespace(select=lambda *_: [parts]))
+    monkeypatch.setattr(OurTerminal, "_pending_events", lambda _: map(KeyboardEvent, parts.pop(0)))
+    (pasted,) = OurTerminal.__new__(OurTerminal).input()
+    assert pasted.text == "a\nb\nq"
 
 
 def cpu_seconds(pid: int) -> float:
