@@ -186,7 +186,8 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
             host.start_server(member, start_etcd)
         local = f"{LOCALHOSTS[3]}:{client_port}"
         eventually("etcd serves", lambda: is_serving(local))
-        assert not is_serving(f"{HOSTS[3]}:{client_port}")
+        with pytest.raises(ConnectionRefusedError):
+            etcd.nodes[2].request("GET", "/health")
         check_and_write(local, keys)
         hosts[2].run_script(*enable_auth)
         etcd.nodes[2].stop()
