@@ -81,6 +81,7 @@ def test_variables_omit_them_and_other_formats_do_not(fleet):
 def test_the_servers_of_a_rollout_are_not_restarted(fleet):
     fleet.start("a", options=["--min-uptime=0.1s"], server=SERVER)
     fleet.expect("current")
+    fleet.expect_starts("one", "a")
     with coordination(fleet):
         digests = read_input(fleet.client, [fleet.prefix.encode()]).digests
         eventually(

@@ -29,7 +29,7 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         put("rollouts/eu/shop/turn/1", "")
         put("rollouts/eu/shop/attempts/1", encode(ATTEMPT))
         put("rollouts/malformed/attempts/1", encode(replace(ATTEMPT, changed=[[]])))
-        assert "rollouts" not in failing(node)
+        wait_for(node, "rollouts", "pass")
         node.request("DELETE", "/kv/rollouts/eu/shop/turn/1")
         node.token = other
         wait_for(node, "rollouts", "warn", "you may not read all of rollouts/")
@@ -38,7 +38,7 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
             node.token = token
             wait_for(node, "rollouts", "warn", "'rollouts/eu/shop' has failed on web1")
         put("app/v", "good")
-        assert "rollouts" not in failing(node)
+        wait_for(node, "rollouts", "pass")
         put("rollouts/eu/shop/hosts/web2:/a", encode(Status("web2:/a", state=BROKEN)))
         wait_for(node, "rollouts", "warn", "continues without the broken host web2:/a")
         put("rollouts/eu/shop/hosts/web2:/a", encode(Status("web2:/a", UNHEALTHY, 1, "it is down")))
@@ -46,7 +46,7 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         put("rollouts/eu/shop/hosts/web2:/a", encode(Status("web2:/a", error="web1 has crashed")))
         wait_for(node, "rollouts", "warn", "is paused: web1 has crashed")
         put("rollouts/eu/shop/hosts/web2:/a", encode(Status("web2:/a")))
-        assert "rollouts" not in failing(node)
+        wait_for(node, "rollouts", "pass")
         node.request("DELETE", "/kv/rollouts/eu/shop/hosts/web2:/a")
         for name in "abc":
             put(f"rollouts/{name}", "x" * 600_000)

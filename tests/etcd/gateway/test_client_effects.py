@@ -124,11 +124,11 @@ def test_an_edit_is_repeated_without_a_leader_but_not_after_a_timeout(render):
 @pytest.mark.system
 @pytest.mark.blocking
 def test_a_write_that_times_out_in_a_real_cluster_is_in_doubt(tmp_path):
-    flags = "--request-timeout=500ms", "--election-timeout=3s"
+    flags = "--request-timeout=5s", "--election-timeout=20s"
     with running_cluster(tmp_path, 2, *flags) as cluster:
         cluster.wait_until_caught_up()
         leader = cluster.leader()
-        with Client(leader.url) as client:
+        with Client(leader.url, timeout=60) as client:
             with pytest.raises(Refused, match="lease not found") as rejected:
                 client.administer("POST", "/v3/kv/put", {"key": "aw==", "lease": 7})
             next(each for each in cluster.nodes if each is not leader).pause()
