@@ -91,7 +91,7 @@ def add(client: Client, plan: RunSubcommand) -> int:
 def remove(client: Client, plan: RunSubcommand) -> int:
     """Remove a member from the cluster."""
     member_id, known = plan.operands[0], _known_ids(client)
-    is_unknown = member_id not in known and member_id not in _vacancies(client)
+    is_unknown = known and member_id not in known and member_id not in _vacancies(client)
     has_certificate = not is_unknown and _uses_tls(client)  # before the endpoint may be removed
     client.remove(member_id)
     write(b"OK\n")
@@ -101,7 +101,7 @@ def remove(client: Client, plan: RunSubcommand) -> int:
             "cluster; erase its key, or rotate the CA if others may have that key "
             "(anchor.pyz help reference-security)"
         )
-    if known and is_unknown:  # still exits with 0, so that scripts can retry
+    if is_unknown:  # still exits with 0, so that scripts can retry
         effect = Effect.NONE.phrase("removed")
         reason = f"no such member, so {effect}; the members are {', '.join(sorted(known))}"
         return fail(f"member remove {member_id}", reason, OK)
@@ -109,13 +109,13 @@ def remove(client: Client, plan: RunSubcommand) -> int:
 
 
 def _uses_tls(client: Client) -> bool:
-    """Return whether the nodes have certificates, or False if that cannot be fetched quickly."""
+    """Return whether the nodes have certificates. If they are slow to say, the endpoints decide."""
     try:
         return bool(
             client.administer("GET", "/whoami", timeout=PROBE_TIMEOUT_SECONDS).get("secure")
         )
     except ClientError:
-        return False
+        return any(each.startswith("https://") for each in client.endpoints)
 
 
 def _known_ids(client: Client) -> set[str]:
