@@ -75,8 +75,11 @@ def test_the_node_is_not_ready_and_can_return_to_its_release(tmp_path, released,
 
 @pytest.fixture
 def pair(tmp_path, sources):
-    """Two nodes of the release with a witness."""
-    with Pair(tmp_path) as running:
+    """Two nodes of the release with a witness.
+
+    If the old leader stalls for an election timeout, the upgraded node raises the protocol.
+    """
+    with Pair(tmp_path, "--election-timeout=5s") as running:
         for node in running.nodes:
             node.sources = sources
         running.restore_redundancy()
