@@ -25,7 +25,8 @@ def test_hosts_of_both_versions_take_turns_and_stop_at_each_others_failures(
     tmp_path, sources, server
 ):
     """The node runs the release for the first failure, and this version for the second."""
-    options = ["--min-uptime=1s"] if server else []
+    # Without the check, a server that is slow to exit would pass its trial.
+    options = ["--min-uptime=100ms", "--check=test $V != bad"] if server else []
     with running_cluster(tmp_path, 1, sources=sources) as cluster, ExitStack() as stack:
         fleet = Fleet(cluster, tmp_path, stack)
         for name, version in ("old", sources), ("new", None):
@@ -41,7 +42,10 @@ def test_hosts_of_both_versions_take_turns_and_stop_at_each_others_failures(
             assert fleet.wait() == 1
             fleet.put(f"after-{first}")
             assert fleet.wait() == 0
-            assert sorted(fleet.reached(f"after-{first}")) == ["new", "old"]
+            eventually(  # A host may report its state before its server has written to the log.
+                "each host has started once",
+                lambda first=first: sorted(fleet.reached(f"after-{first}")) == ["new", "old"],
+            )
             if first == "old":
                 restart(cluster.nodes[0], None)
                 cluster.wait_until_healthy()

@@ -43,6 +43,11 @@ class Service(NamedTuple):
 
         eventually(f"{address} is {state}", has_state, poll_seconds=0.5)
 
+    def has_standby_after(self, revision):
+        entries = json.loads(self.node.request("GET", "/kv?prefix=instance-states/")[2])["entries"]
+        standbys = (each for each in entries if each["key"].endswith("/standby"))
+        return any(each["mod_revision"] > revision for each in standbys)
+
 
 @pytest.mark.parametrize("released", since("0.6.0"), ids=str)
 def test_a_maintenance_and_a_lost_instance_survive_a_full_stop(tmp_path, released, sources):
@@ -56,7 +61,10 @@ def test_a_maintenance_and_a_lost_instance_survive_a_full_stop(tmp_path, release
         node.kill_and_wait()
         start(node, None, NEWEST_PROTOCOL)
         new.wait_for(SECOND_ADDRESS, "lost")
+        revision = node.status()["revision"]
         with new.registered(ADDRESS):
+            # ``--resume`` fails if the registration writes its record at the same time.
+            eventually("it is registered", lambda: new.has_standby_after(revision))
             new.wait_for(ADDRESS, "maintenance", "new disk")
             new.run("services", "web", ADDRESS, "--resume")
             new.wait_for(ADDRESS, "healthy")
