@@ -8,6 +8,7 @@ import shlex
 import signal
 import ssl
 import subprocess
+import sys
 import threading
 import time
 from contextlib import ExitStack, contextmanager, suppress
@@ -18,6 +19,7 @@ import pytest
 import yaml
 
 from anchor.client import BadCredentials, Client, Unreachable, aio
+from anchor.client.config import fallback
 from tests.support.cli.processes import COMMAND, environment
 from tests.support.cli.pty_terminal import Terminal
 from tests.support.cluster.secure import running_secure_cluster
@@ -211,9 +213,21 @@ def test_a_configuration_starts_from_its_cache_until_the_token_command_works(sit
         eventually("it gets the newest keys", lambda: config["pool"] == b"20")
 
 
-def test_a_mistyped_token_command_is_fatal_except_in_an_outage(site):
+# A program takes a cluster that is slow to respond for an outage, and starts from its cache.
+PATIENT_PROGRAM = f"""
+import runpy
+from anchor.client.config import fallback
+
+fallback.RESPONSE_SECONDS = {READY_SECONDS}
+runpy.run_module("anchor", run_name="__main__")
+"""
+
+
+def test_a_mistyped_token_command_is_fatal_except_in_an_outage(site, monkeypatch):
     site.client.put("shop/pool", "10")
-    line = "exec ./anchor.pyz exec shop/ --cache cache {} -- sh -c 'echo pool=$POOL'"
+    site.write("patient.py", PATIENT_PROGRAM)
+    words = "exec shop/ --cache cache {} -- sh -c 'echo pool=$POOL'"
+    line = f"exec {shlex.quote(sys.executable)} patient.py {words}"
     site.run(line.format(""), site.admin)
     site.client.config("shop/", cache=(cache := site.directory / "keys")).close()
     site.client.put("shop/pool", "20")
@@ -244,23 +258,29 @@ def test_a_mistyped_token_command_is_fatal_except_in_an_outage(site):
     with site.running(line.format("--restart"), missing):
         eventually("it does not start", lambda: "the command is not running" in site.read("log"))
         assert "pool=" not in site.read("log")
-    for pool in (blocking_pool, lambda: asyncio.run(asyncio_pool())):
-        with pytest.raises(BadCredentials, match="was not found"):
-            pool()
+    with monkeypatch.context() as patch:
+        patch.setattr(fallback, "RESPONSE_SECONDS", READY_SECONDS)
+        for pool in (blocking_pool, lambda: asyncio.run(asyncio_pool())):
+            with pytest.raises(BadCredentials, match="was not found"):
+                pool()
 
     site.cluster.kill_all()
-    with site.running(line.format(""), missing) as process:
+    with site.running(f"exec ./anchor.pyz {words.format('')}", missing) as process:
         assert blocking_pool() == b"10"
         assert (process.wait(READY_SECONDS), "pool=10" in site.read("log")) == (0, True)
 
 
 @pytest.mark.parametrize(("status", "error"), [(503, Unreachable), (401, BadCredentials)])
-def test_a_proxy_without_a_ready_node_is_an_outage_for_a_mistyped_command(tmp_path, status, error):
+def test_a_proxy_without_a_ready_node_is_an_outage_for_a_mistyped_command(
+    tmp_path, monkeypatch, status, error
+):
     class Proxy(BaseHTTPRequestHandler):
         def do_GET(self):
             paths.add(self.path.partition("?")[0])
             self.send_error(status)
 
+    # ``patience`` ends the retries, and must not cut an attempt short.
+    monkeypatch.setattr("anchor.client.core.retry.CONNECT_SECONDS", READY_SECONDS)
     paths, pki = set(), create_pki(tmp_path / "s", "node1")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(pki / "node1/node.crt", pki / "node1/node.key")
