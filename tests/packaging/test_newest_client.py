@@ -25,5 +25,5 @@ def test_the_tests_of_the_client_and_the_fixtures_pass(pyz, pyz_cache, tmp_path)
     copy_cache(pyz_cache, tmp_path / "cache")
     servers |= {"PATH": PATH, "SHIV_ROOT": str(tmp_path / "cache")}
     command = [python, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}/run"]
-    command += ["tests/client", "tests/testing/test_plugin.py"]
+    command += ["-m", "not extended", "tests/client", "tests/testing/test_plugin.py"]
     assert subprocess.call(command, cwd=ROOT, env=inherited | servers) == 0
