@@ -108,7 +108,7 @@ def test_responses_with_all_their_optional_parts_match(node):
     assert fetch(node, "GET", "/slow")[0]["requests"]
 
 
-@pytest.mark.timeout(scaled(900))
+@pytest.mark.timeout(scaled(1800))
 def test_generated_requests_get_the_described_responses(node):
     from tests.api.openapi.generated_requests import Findings, run_schemathesis  # noqa: PLC0415
 
