@@ -23,9 +23,11 @@ SLOW = "test_failure_detection.py"
 @pytest.mark.parametrize(
     "names", [[SLOW], [name for name in ON_GEVENT if name != SLOW]], ids=["failures", "others"]
 )
-def test_gevent_tests_pass_in_a_patched_process(names: list[str]) -> None:
+def test_gevent_tests_pass_in_a_patched_process(names: list[str], tmp_path: Path) -> None:
     """See ``python -m tests.transport.patched``."""
-    arguments = ["-q", "-p", "no:xdist", "-p", "no:cacheprovider"]
+    # Without --basetemp, pytest deletes the files of earlier runs. gevent defers ``os.close``, so a
+    # large tree would use up the file descriptors.
+    arguments = ["-q", "-p", "no:xdist", "-p", "no:cacheprovider", f"--basetemp={tmp_path}"]
     with subprocess.Popen(
         [sys.executable, "-m", "tests.transport.patched", *arguments, *(HERE / n for n in names)],
         cwd=HERE.parent.parent,
