@@ -39,18 +39,18 @@ while [ -e "/proc/$(cat node 2>/dev/null)/exe" ]; do sleep 0.1; done
 """,
     "restart": """\
 stop
-setsid ./anchor.pyz --host "${PWD##*/}" $FLAGS --id "node${PWD##*.}" --dir data >>log 2>&1 &
+setsid $LAUNCHER ./anchor.pyz --host "${PWD##*/}" $FLAGS --id "node${PWD##*.}" --dir data \\
+    >>log 2>&1 &
 echo $! >node
 """,
 }
 
 BROKEN = """\
-#!/bin/sh
-case $* in
-*--dry-run) exit;;
---host*) echo "no such disk"; exit 1;;
-esac
-exec {pyz} "$@"
+#!/usr/bin/env python3
+import os, sys
+if "--host" in sys.argv:
+    sys.exit(0 if "--dry-run" in sys.argv else "no such disk")
+os.execv("{pyz}", ["{pyz}", *sys.argv[1:]])
 """
 
 RELEASE = """\
@@ -117,10 +117,13 @@ class Hosts:
 
 
 @contextmanager
-def running_hosts(tmp_path: Path, pyz: Path, installed: Path) -> Iterator[Hosts]:
-    """Start three hosts with the file ``installed``."""
+def running_hosts(
+    tmp_path: Path, pyz: Path, installed: Path, launcher: str = ""
+) -> Iterator[Hosts]:
+    """Start three hosts with the file ``installed``. ``launcher`` precedes it in their commands."""
     with Network() as network, ExitStack() as cleanup:
         cluster = Hosts(tmp_path, [network.address(number) for number in (1, 2, 3)], pyz)
+        cluster.environment["LAUNCHER"] = launcher
         for address in cluster.addresses:
             (tmp_path / address).mkdir()
             shutil.copy(installed, tmp_path / address / "anchor.pyz")
@@ -202,6 +205,23 @@ def test_the_upgrade_of_a_cluster_that_is_too_old_stops_at_the_first_host(old_ho
     for key in ("before", "during", "after"):
         value = hosts.run(hosts.pyz, "get", key, "--endpoints", hosts.endpoint_of(first))
         assert value.strip() == "kept"
+
+
+@pytest.mark.long
+def test_nodes_whose_python_is_not_on_their_path_are_upgraded(tmp_path, pyz, standalone):
+    """``install`` names such a Python in the unit, where it need not be called ``python3``."""
+    python = tmp_path / "python3.x"
+    python.symlink_to(Path(sys.executable).resolve())
+    with running_hosts(tmp_path, pyz, pyz, f"env PATH=/nonexistent {python}") as hosts:
+        for file in (pyz, standalone):
+            assert "All hosts run" in hosts.upgrade(file)
+
+
+@pytest.mark.long
+def test_hosts_without_python_keep_the_standalone_file(tmp_path, pyz, standalone):
+    with running_hosts(tmp_path, pyz, standalone, "env PATH=/nonexistent") as hosts:
+        assert re.search("python3.*\nNothing was changed", hosts.upgrade(pyz, code=1))
+        assert "All hosts run" in hosts.upgrade(standalone)
 
 
 def test_nothing_is_changed_if_a_host_is_not_ready(tmp_path: Path, pyz: Path) -> None:
