@@ -1,20 +1,20 @@
 """Build ``anchor.pyz``: anchor and its dependencies in one executable zip file.
 
 ``python3 build_zipapp.py [--arch ARCH] [--output FILE]`` needs only Python with ``venv`` (see
-``.build/interpreters.py``) and a package index. The file runs on all of :data:`PYTHONS`.
+``.build/interpreters.py``) and a package index. The file runs on the CPython that
+``.python-version`` names.
 
 1. Create a private virtual environment with pip and the tools in ``.build/tools.txt``.
-2. Download the wheels for each Python and architecture, verifying the hashes in
+2. Download the wheels for each architecture, verifying the hashes in
    ``.build/runtime.txt``. Leave out what is not needed at run time (tests, C sources, type stubs).
-3. Pack anchor and the files that all targets share with shiv, as ``site-packages/``.
+3. Pack anchor and the files that all architectures share with shiv, as ``site-packages/``.
 4. Rewrite the archive with ``.build/main.py`` and ``.build/launcher.py`` instead of shiv's
    bootstrap, and with fixed times, modes and order. The other files go below ``native/``, by
-   architecture (``native/x86_64/``) or by architecture and Python (``native/x86_64-3.11/``).
+   architecture (``native/x86_64/``).
 
-With ``--standalone``, the file has the wheels for one Python, and ``.build/standalone.py`` adds
-that Python itself.
+With ``--standalone``, ``.build/standalone.py`` adds the interpreter itself.
 
-The file has no bytecode, which would add 6 MB for each Python: the launcher compiles it. The build
+The file has no bytecode, which would add 6 MB: the launcher compiles it. The build
 is reproducible: the same checkout and zlib give the same bytes.
 
 Annotations are quoted so that Python 3.6 and later can parse this file and look for a newer one.
@@ -25,7 +25,6 @@ import hashlib
 import json
 import os
 import platform
-import re
 import shutil
 import struct
 import sys
@@ -52,14 +51,12 @@ from environments import (
     report,
     run,
 )
-from interpreters import GLIBC, MACHINES, PYTHONS, check_has_wheels, switch_if_needed
+from interpreters import GLIBC, MACHINES, check_has_wheels, switch_if_needed
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from archives import Files
-
-    Target = tuple[str, str]  # an architecture and a Python version
 
 FILE = ROOT / "anchor.pyz"
 # `docker build examples/docker` can only use files in that directory.
@@ -155,10 +152,7 @@ def build(output: Path, arch: "str | None" = None, *, is_standalone: bool = Fals
     system = "linux" if arch else sys.platform
     check_has_wheels(system)
     machines = MACHINES if arch == "all" else (arch or platform.machine(),)
-    pythons = PYTHONS if system == "linux" else (f"3.{sys.version_info.minor}",)
-    if is_standalone:
-        pythons = (cpython.VERSION,)
-    built_for = {"system": system, "machines": machines, "pythons": pythons, "glibc": GLIBC}
+    built_for = {"system": system, "machines": machines, "python": cpython.VERSION, "glibc": GLIBC}
     with tempfile.TemporaryDirectory(prefix="anchor-build-") as directory:
         work = Path(directory)
         report("creating a private virtual environment")
@@ -166,9 +160,7 @@ def build(output: Path, arch: "str | None" = None, *, is_standalone: bool = Fals
         report("fetching the dependencies")
         with ThreadPoolExecutor(1) as pool:
             tools = pool.submit(install, python, "tools")
-            wheels: dict[Target, list[Path]] = {}
-            for machine in machines:
-                wheels.update(download(python, work, system, machine, pythons))
+            wheels = {machine: download(python, work, system, machine) for machine in machines}
             tools.result()
         report("packing")
         layers = split_into_layers(wheels)
@@ -197,71 +189,36 @@ def check_output(output: Path) -> None:
         raise BuildError(f"cannot write {output}: choose another --output")
 
 
-def download(
-    python: Path, work: Path, system: str, machine: str, pythons: "tuple[str, ...]"
-) -> "dict[Target, list[Path]]":
-    """Return the wheels for each Python on one architecture.
-
-    Most of those for the oldest Python serve all. Only the others are downloaded for each.
-    """
-    # pip would evaluate the markers for this interpreter, and each applies to some target.
-    lock = re.sub(r" ;.* \\", r" \\", (LOCKS / "runtime.txt").read_text())
-    pins = {
-        pin.partition("==")[0].replace("-", "_"): pin
-        for pin in re.split(r"(?m)^(?=\w)", lock)
-        if "--hash" in pin
-    }
-
-    def fetch_wheels(version: str, names: "list[str]") -> "list[Path]":
-        directory = work / f"{machine}-{version}"
-        requirements = work / f"{directory.name}.txt"
-        requirements.write_text("".join(pins[name] for name in names))
-        target = wheel_options(machine, version) if system == "linux" else []
-        fetch([*pip_command(python, "download", requirements), *target, "--dest", directory])
-        return sorted(directory.glob("*.whl"))
-
-    oldest = fetch_wheels(pythons[0], list(pins))
-    shared = [wheel for wheel in oldest if wheel.name.split("-")[-2] in {"none", "abi3"}]
-    names = [wheel.name.split("-")[0].lower() for wheel in oldest if wheel not in shared]
-    with ThreadPoolExecutor() as pool:
-        own = list(pool.map(lambda version: shared + fetch_wheels(version, names), pythons[1:]))
-    return {(machine, version): each for version, each in zip(pythons, [oldest, *own], strict=True)}
+def download(python: Path, work: Path, system: str, machine: str) -> "list[Path]":
+    """Return the wheels for one architecture."""
+    target = wheel_options(machine) if system == "linux" else []
+    command = pip_command(python, "download", LOCKS / "runtime.txt")
+    fetch([*command, *target, "--dest", work / machine])
+    return sorted((work / machine).glob("*.whl"))
 
 
-def wheel_options(machine: str, version: str) -> "list[str]":
+def wheel_options(machine: str) -> "list[str]":
     """Return the options with which pip selects wheels for a Linux with the oldest glibc."""
     glibcs = [*(f"_2_{minor}" for minor in range(GLIBC[1], 16, -1)), "2014"]
-    platforms = [f"--platform=manylinux{glibc}_{machine}" for glibc in glibcs]
-    abi = f"cp{version.replace('.', '')}"
-    return [*platforms, "--implementation=cp", f"--python-version={version}", f"--abi={abi}"]
+    return [f"--platform=manylinux{glibc}_{machine}" for glibc in glibcs]
 
 
-def split_into_layers(wheels: "dict[Target, list[Path]]") -> "dict[str, Files]":
-    """Put each file into the widest layer in which it is the same for all targets.
-
-    The layers are named "" for all targets, after an architecture, or after a target.
-    """
-    contents = {wheel: read_wheel(wheel) for wheel in set().union(*wheels.values())}
-    remaining = {
-        target: {name: content for wheel in own for name, content in contents[wheel].items()}
-        for target, own in wheels.items()
+def split_into_layers(wheels: "dict[str, list[Path]]") -> "dict[str, Files]":
+    """Return the files that all architectures share under "", and the others by architecture."""
+    layers = {
+        machine: {name: content for wheel in own for name, content in read_wheel(wheel).items()}
+        for machine, own in wheels.items()
     }
-
-    def take_shared(group: "list[Files]") -> "Files":
-        shared = {
-            name: content
-            for name, content in group[0].items()
-            if all(files.get(name) == content for files in group)
-        }
-        for files in group:
-            for name in shared:
-                del files[name]
-        return shared
-
-    layers = {"": take_shared(list(remaining.values()))}
-    for machine in {machine for machine, _ in remaining}:
-        layers[machine] = take_shared([remaining[each] for each in remaining if each[0] == machine])
-    return {**layers, **{"-".join(target): files for target, files in remaining.items()}}
+    first, *others = layers.values()
+    shared = {
+        name: content
+        for name, content in first.items()
+        if all(files.get(name) == content for files in others)
+    }
+    for files in layers.values():
+        for name in shared:
+            del files[name]
+    return {"": shared, **layers}
 
 
 def read_wheel(wheel: Path) -> "Files":
@@ -349,7 +306,7 @@ def fill_context(context: Path, standalone: "Path | None") -> None:
         move_into_place(standalone, context / FILE.name)
         return
     with tarfile.open(context / "source.tar", "w", dereference=True) as source:
-        for name in ("build_zipapp.py", ".build", "anchor"):
+        for name in ("build_zipapp.py", ".python-version", ".build", "anchor"):
             source.add(ROOT / name, name, filter=lambda e: None if "__pycache__" in e.name else e)
 
 

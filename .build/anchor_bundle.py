@@ -32,15 +32,13 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from types import CodeType, ModuleType
-    from typing import TypeVar
 
-    Loaded = TypeVar("Loaded")
     Index = dict[str, tuple[int, int, int]]
     """The offset, compressed size and CRC of the archive's files, by name."""
 
 MACHINE = os.uname().machine
 TARGET = f"{MACHINE}-3.{sys.version_info.minor}"
-LAYERS = ("site-packages/", f"native/{MACHINE}/", f"native/{TARGET}/")
+LAYERS = ("site-packages/", f"native/{MACHINE}/")
 CHUNK_BYTES = 1 << 16
 BYTECODE_HEADER_BYTES = 16
 FIRST_DESCRIPTOR = 20  # clear of closed standard streams, and of the numbers that a child gets
@@ -111,7 +109,7 @@ class Bundle:
             for archive in self._archives:
                 try:
                     content = zlib.decompress(os.pread(archive, size_bytes, offset), wbits=-15)
-                except (OSError, zlib.error):
+                except OSError, zlib.error:
                     continue
                 if zlib.crc32(content) == crc:
                     return content
@@ -131,7 +129,7 @@ class Bundle:
         entry = self.entry(path)
         return entry is not None and self._is_private() and checksum(path) == entry[2]
 
-    def load_library(self, path: str, load: Callable[[str], Loaded]) -> Loaded:
+    def load_library[Loaded](self, path: str, load: Callable[[str], Loaded]) -> Loaded:
         """Call ``load`` with the unpacked library, or else with a copy from the archive."""
         if self.is_intact(path):
             try:

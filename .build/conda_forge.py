@@ -3,7 +3,7 @@
 ``conda_forge.py solve FILE SUBDIR SPEC…``     appends a hash and a name for each package to FILE
 ``conda_forge.py download DIRECTORY PIN…``     extracts each package to ``DIRECTORY/SHA256``
 
-A pin is a line of ``cpython.sha256``. This file must work in Python 3.9 and later.
+A pin is a line of ``cpython.sha256``. This file must work in Python 3.10 and later.
 """
 
 import asyncio
@@ -24,8 +24,9 @@ TIMEOUT_SECONDS = 600
 
 def solve(file: str, subdir: str, *specs: str) -> None:
     """Write the pins of the newest packages that satisfy ``specs`` on the oldest host."""
+    build = rattler.BuildString("0")
     host = [
-        rattler.GenericVirtualPackage(rattler.PackageName(name), rattler.Version(version), "0")
+        rattler.GenericVirtualPackage(rattler.PackageName(name), rattler.Version(version), build)
         for name, version in OLDEST_HOST.items()
     ]
     solving = rattler.solve([CHANNEL], specs, platforms=[subdir, "noarch"], virtual_packages=host)

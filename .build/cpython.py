@@ -3,7 +3,7 @@
 Each directory of the cache is named after a hash and appears by a rename, so concurrent and
 interrupted runs are safe. Run as a script, this file pins the newest packages.
 
-This file must load in Python 3.6 and later, and work in 3.9 and later.
+This file must load in Python 3.6 and later, and work in 3.10 and later.
 """
 
 import hashlib
@@ -18,7 +18,7 @@ from pathlib import Path
 
 from environments import LOCKS, ROOT, BuildError, create_environment, install, report, start
 
-VERSION = "3.14"
+VERSION = (ROOT / ".python-version").read_text().strip()
 LOCK = LOCKS / "cpython.sha256"
 SUBDIRS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 # "cp314" is the build with the GIL. Some wheels need the C++ library.
@@ -70,6 +70,9 @@ def interpreter() -> Path:
                 shutil.copytree(package, merged, symlinks=True, ignore=metadata, dirs_exist_ok=True)
                 for name in placeholders(package):
                     (merged / name).write_bytes(relocated(package, (package / name).read_bytes()))
+            for program in (merged / "bin").iterdir():  # on a PATH, these would hide the host's
+                if not program.name.startswith("python"):
+                    program.unlink()
             publish(merged, prefix)
     return prefix / "bin" / f"python{VERSION}"
 

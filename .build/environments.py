@@ -1,6 +1,6 @@
 """Creates virtual environments and runs pip and other commands, for the build and the tests.
 
-This file must load in Python 3.6 and later, and work in 3.9 and later.
+This file must load in Python 3.6 and later, and work in 3.10 and later.
 """
 
 import errno

@@ -19,12 +19,11 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 # The platforms for which every locked package has wheels.
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
 MACHINES = ("x86_64", "aarch64")
 GLIBC = (2, 28)
 SUPPORTED = (
-    "CPython 3.11 to 3.14 on x86-64 or ARM64 Linux with glibc 2.28 or later "
-    "(for development also on macOS, from 3.12)"
+    f"CPython {cpython.VERSION} on x86-64 or ARM64 Linux with glibc 2.28 or later "
+    "(for development also on macOS)"
 )
 
 # Run by another interpreter with this directory as its argument; see search.find.
@@ -45,12 +44,12 @@ def switch_if_needed(arguments: "Sequence[str]", options_if_pinned: "Sequence[st
         raise BuildError(USE_WSL)
     if not is_supported_host() or search.has_switched():
         raise unsupported("use another machine")
-    python = search.find(PYTHONS, PROBE, str(LOCKS))
+    python = search.find(cpython.VERSION, PROBE, str(LOCKS))
     if python:
         print(f"this is {describe()}; using {os.fsdecode(python)}", file=sys.stderr, flush=True)
     else:
         check_can_fetch()
-        missing = f"found no CPython {PYTHONS[0]} to {PYTHONS[-1]} with venv"
+        missing = f"found no CPython {cpython.VERSION} with venv"
         choice = " and ".join([f"the pinned CPython {cpython.VERSION}", *options_if_pinned])
         print(f"this is {describe()}; {missing}; using {choice}", file=sys.stderr, flush=True)
         python, arguments = cpython.interpreter(), [*arguments, *options_if_pinned]
@@ -70,8 +69,8 @@ def check_can_fetch() -> None:
     """Raise BuildError unless this interpreter can install ``conda.txt`` and run the pinned one."""
     if not has_ensurepip():
         raise BuildError("needs Python's venv with ensurepip (on Debian: apt install python3-venv)")
-    if sys.platform != "linux" or sys.version_info < (3, 9) or not has_standard_abi():
-        raise unsupported(f"install python{PYTHONS[-1]}")
+    if sys.platform != "linux" or sys.version_info < (3, 10) or not has_standard_abi():
+        raise unsupported(f"install python{cpython.VERSION}")
 
 
 def unsupported(advice: str) -> BuildError:
@@ -96,8 +95,7 @@ def describe() -> str:
 
 def is_usable() -> bool:
     """Return whether this interpreter is among :data:`SUPPORTED` and can install packages."""
-    versions = PYTHONS[1:] if sys.platform == "darwin" else PYTHONS
-    has_wheels = "{}.{}".format(*sys.version_info) in versions
+    has_wheels = "{}.{}".format(*sys.version_info) == cpython.VERSION
     return is_supported_host() and has_standard_abi() and has_wheels and has_ensurepip()
 
 

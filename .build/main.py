@@ -39,7 +39,7 @@ def is_supported(current):
     """Return whether the file runs on a platform."""
     return (
         current["name"] == "CPython"
-        and current["python"] in BUILT_FOR["pythons"]
+        and current["python"] == BUILT_FOR["python"]
         and is_supported_host(current)
     )
 

@@ -28,9 +28,8 @@ def complaint(current):
     """Return one line with what the file needs, what this host has, and what to do."""
     from __main__ import BUILT_FOR, is_supported_host
 
-    pythons, machines = BUILT_FOR["pythons"], BUILT_FOR["machines"]
-    versions = " to ".join(sorted({pythons[0], pythons[-1]}))
-    needs = "CPython %s on %s %s" % (versions, BUILT_FOR["system"], " or ".join(machines))
+    version, machines = BUILT_FOR["python"], BUILT_FOR["machines"]
+    needs = "CPython %s on %s %s" % (version, BUILT_FOR["system"], " or ".join(machines))
     has = "%(name)s %(python)s on %(system)s %(machine)s" % current
     if BUILT_FOR["system"] == "linux":
         needs += " with glibc %d.%d or later" % BUILT_FOR["glibc"]
@@ -39,7 +38,7 @@ def complaint(current):
     elif current["system"] == "linux":
         has += " with musl or another C library"
     if is_supported_host(current):
-        advice = "found no such Python: install one, such as python" + pythons[-1]
+        advice = "found no such Python: install python" + version
         if current["system"] == "linux":
             advice += ", or use a file from build_zipapp.py --standalone, which needs none"
     elif current["system"] == "linux" and is_supported_host(dict(current, machine=machines[0])):
@@ -49,23 +48,21 @@ def complaint(current):
     return "%s needs %s; this is %s; %s" % (os.path.basename(sys.argv[0]), needs, has, advice)
 
 
-def candidates(versions):
+def candidates(version):
     """Yield the programs that may be a supported Python: on the PATH, then pyenv's and uv's."""
-    names = ["python" + version for version in reversed(versions)]
+    name = "python" + version
     for directory in os.environ.get("PATH", os.defpath).split(os.pathsep):
         if os.path.isabs(directory):
-            for name in names:
-                yield os.path.join(directory, name)
+            yield os.path.join(directory, name)
     setting, home = os.environ.get, os.environ.get("HOME", "")
     pyenv = setting("PYENV_ROOT") or os.path.join(home, ".pyenv")
     data = setting("XDG_DATA_HOME") or os.path.join(home, ".local", "share")
     uv = setting("UV_PYTHON_INSTALL_DIR") or os.path.join(data, "uv", "python")
     for directory in filter(os.path.isabs, [os.path.join(pyenv, "versions"), uv]):
-        for name in names:
-            found = glob.glob(os.path.join(directory, "*", "bin", name))
-            for path in sorted(filter(os.path.exists, found), key=os.path.getmtime, reverse=True):
-                if os.stat(path).st_uid in (0, os.geteuid()):  # sudo may keep another user's HOME
-                    yield path
+        found = glob.glob(os.path.join(directory, "*", "bin", name))
+        for path in sorted(filter(os.path.exists, found), key=os.path.getmtime, reverse=True):
+            if os.stat(path).st_uid in (0, os.geteuid()):  # sudo may keep another user's HOME
+                yield path
 
 
 def probe(program, code, argument):
@@ -87,9 +84,9 @@ def probe(program, code, argument):
     return python if os.path.isfile(python) and os.access(python, os.X_OK) else None
 
 
-def find(versions, code, argument):
-    """Return the first interpreter of these versions in which ``code`` prints its path, or None."""
-    for program in filter(os.path.isfile, candidates(versions)):
+def find(version, code, argument):
+    """Return the first interpreter of this version in which ``code`` prints its path, or None."""
+    for program in filter(os.path.isfile, candidates(version)):
         python = probe(program, code, argument)
         if python:
             return python
@@ -106,7 +103,7 @@ def switch_interpreter(current):
     from __main__ import BUILT_FOR, is_supported_host
 
     if is_supported_host(current) and not has_switched():
-        python = find(BUILT_FOR["pythons"], PROBE, sys.argv[0])
+        python = find(BUILT_FOR["python"], PROBE, sys.argv[0])
         if python:
             os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
     sys.exit(complaint(current))

@@ -17,7 +17,7 @@ from functools import partial
 from importlib.util import MAGIC_NUMBER, cache_from_source, source_hash
 from typing import TYPE_CHECKING
 
-from anchor_bundle import CHUNK_BYTES, LAYERS, MACHINE, checksum, chunks, read_checked
+from anchor_bundle import CHUNK_BYTES, LAYERS, checksum, chunks, read_checked
 from build_cache import prune_idle  # type: ignore[import-not-found]  # copied from anchor.system
 
 if TYPE_CHECKING:
@@ -71,11 +71,11 @@ def unpack(archive_path: str, target: str, copy_name: str) -> tuple[Index, list[
 
 
 def index_of(archive: zipfile.ZipFile) -> Index:
-    """Return where the files are that any Python on this machine needs."""
+    """Return where the files are that this machine needs."""
     index = {}
     with open(str(archive.filename), "rb", buffering=0) as file:
         for entry in archive.infolist():
-            if entry.filename.startswith((LAYERS[0], f"native/{MACHINE}")):
+            if entry.filename.startswith(LAYERS):
                 header = os.pread(file.fileno(), LOCAL_HEADER.size, entry.header_offset)
                 offset = entry.header_offset + len(header) + sum(LOCAL_HEADER.unpack(header))
                 index[entry.filename] = offset, entry.compress_size, entry.CRC

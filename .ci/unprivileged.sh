@@ -38,9 +38,9 @@ claim_workspace() { # claim_workspace DIRECTORY: locks it with descriptor 9, unl
     mkdir -p "$1" && exec 9>"$1/lock" && flock --nonblock 9
 }
 
-renew_checkout() { # renew_checkout WORKSPACE PYTHON: replaces all of its copy but the caches
+renew_checkout() { # renew_checkout WORKSPACE: replaces all of its copy but the caches
     local key name
-    key=$({ "$2" -VV && cat "${CACHE_INPUTS[@]}"; } | sha256sum)
+    key=$(cat "${CACHE_INPUTS[@]}" | sha256sum)
     rm -rf "$1/new"
     copy_checkout "$1/new"
     for name in "${CACHES[@]}"; do
@@ -55,12 +55,11 @@ renew_checkout() { # renew_checkout WORKSPACE PYTHON: replaces all of its copy b
     mv "$1/new" "$1/checkout"
 }
 
-link_programs() { # link_programs DIRECTORY PYTHON: /usr/bin without compilers, and this python3
+link_programs() { # link_programs DIRECTORY: /usr/bin without compilers and without Python
     mkdir "$1"
     find /usr/bin -mindepth 1 -maxdepth 1 -regextype posix-extended \
         ! -regex '.*[/-](cc|c\+\+|c89|c99|cpp|gcc|g\+\+|clang|clang\+\+|tcc)(-[^/]*)?' \
-        ! -name python3 -exec ln --symbolic --target-directory="$1" {} +
-    ln --symbolic "$2" "$1/python3"
+        ! -name 'python*' -exec ln --symbolic --target-directory="$1" {} +
 }
 
 pip_settings() { # prints root's pip configuration of indexes and proxies as NAME=VALUE lines
@@ -86,12 +85,12 @@ inherited_settings() { # prints what the user needs of root's environment as NAM
     done
 }
 
-prepare_user() { # prepare_user WORKSPACE PYTHON: fills the workspace, and enters the copy in it
+prepare_user() { # prepare_user WORKSPACE: fills the workspace, and enters the copy in it
     local name value
     install_packages
-    renew_checkout "$1" "$2"
+    renew_checkout "$1"
     rm -rf "${1:?}"/{bin,home}
-    link_programs "$1/bin" "$2"
+    link_programs "$1/bin"
     mkdir -m 700 "$1/home"
     user_environment=("HOME=$1/home" "PATH=$1/bin" USER=nobody LOGNAME=nobody)
     while IFS='=' read -r name value; do

@@ -169,18 +169,6 @@ def test_paths_and_names_in_the_contributor_guide_exist() -> None:
     } == set()
 
 
-def test_no_regular_expression_repeats_a_group_possessively() -> None:
-    """Python before 3.11.5, as in Debian 12, misses matches of such patterns.
-
-    A fast parser would then silently fall back to the slow one.
-    """
-    possessive_group = re.compile(r"\)(?:[*+?]|\{[0-9,]+\})\+")
-    character_class = re.compile(r"\[(?:\\.|[^\]\\])*\]")
-    for path in (ROOT / "anchor").rglob("*.py"):
-        source = character_class.sub(".", path.read_text(encoding="utf-8"))
-        assert not possessive_group.search(source), path
-
-
 def test_only_the_raft_package_has_an_import_cycle():
     """Deferred and TYPE_CHECKING imports count. Raft is one state machine in several files."""
     graph = grimp.build_graph("anchor", cache_dir=None)

@@ -7,8 +7,8 @@ nothing into the checkout.
 
 import sys
 
-if sys.version_info < (3, 11):
-    sys.exit(f"anchor-client needs Python 3.11 or later; this is Python {sys.version.split()[0]}")
+if sys.version_info < (3, 14):
+    sys.exit(f"anchor-client needs Python 3.14 or later; this is Python {sys.version.split()[0]}")
 
 import base64
 import hashlib

@@ -52,7 +52,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - name: Run both clients against a development cluster
         run: |
           python3 build_zipapp.py
@@ -74,7 +74,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15" # only the client runs here
       - uses: Vampire/setup-wsl@v6
         with:
           distribution: Ubuntu-24.04

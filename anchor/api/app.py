@@ -6,7 +6,7 @@ Falcon serves the requests that the fast parser (``http/fast_parser.py``) does n
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import TYPE_CHECKING, TypeAlias, cast
+from typing import TYPE_CHECKING, cast
 
 import falcon
 
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from anchor.api.store import ApiStore
     from anchor.etcd.methods import Service
 
-App: TypeAlias = "falcon.App[falcon.Request, falcon.Response]"
+type App = falcon.App[falcon.Request, falcon.Response]
 
 
 def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares with the fast path

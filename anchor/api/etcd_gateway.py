@@ -378,7 +378,7 @@ class WatchStream:
             handler(requests, self._send)
         except EtcdError as error:
             self._error = error
-        except (OSError, GreenletExit):
+        except OSError, GreenletExit:
             pass  # the client has disconnected; a stored GreenletExit would form a reference cycle
         except Exception as error:  # noqa: BLE001 - the client gets an error
             report("a watch", error)

@@ -111,7 +111,7 @@ def _decode(name: SegmentName, content: memoryview) -> Segment:
         fields = json.loads(bytes(content[_PREAMBLE.size : body_start]))
         written_as, cluster_id = fields["name"], str(fields["cluster_id"])
         digest = bytes.fromhex(fields["digest"])
-    except (KeyError, RecursionError, TypeError, ValueError):
+    except KeyError, RecursionError, TypeError, ValueError:
         raise ValueError("its header is invalid") from None
     if written_as != _plain_name(name):
         raise ValueError(f"it was written under another name, {written_as!r:.200}")

@@ -99,7 +99,7 @@ class Marker(NamedTuple):
         try:
             fields = _OPTIONAL_FIELDS | json.loads(content)
             values = [fields[name] for name in cls._fields]
-        except (KeyError, RecursionError, TypeError, ValueError):
+        except KeyError, RecursionError, TypeError, ValueError:
             return None
         is_valid = [*map(type, values)] == [*map(type, cls())]
         return cls(*values) if is_valid else None

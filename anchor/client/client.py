@@ -6,7 +6,7 @@ import functools
 import math
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate
 
 from anchor.client.config.blocking import Config
 from anchor.client.config.guard import Decryptor, Guard
@@ -30,14 +30,11 @@ from anchor.conventions.defaults import INSTANCE_TTL_SECONDS, SERVICES_PREFIX
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping
 
-    from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate, K
+    from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.entries import Difference, HistoryChange  # noqa: F401 - in a quoted base class
     from anchor.client.errors import ClientError
     from anchor.client.http.credentials import StrPath
     from anchor.conventions.instances import Instance
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class _Operations(
@@ -68,7 +65,7 @@ def _sleep(seconds: float) -> None:
     time.sleep(seconds)  # looked up at call time, in case gevent patched it
 
 
-def _delegated(
+def _delegated[**P, T](
     method: Callable[Concatenate[_Operations, P], T],
 ) -> Callable[Concatenate[Client, P], T]:
     """Turn a method of ``Operations`` into a ``Client`` method with the same signature."""
@@ -80,7 +77,7 @@ def _delegated(
     return call
 
 
-def _blocking(
+def _blocking[**P, T](
     method: Callable[Concatenate[_Operations, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Client, P], T]:
     """Turn a coroutine method of ``Operations`` into a blocking ``Client`` method."""
@@ -163,7 +160,7 @@ class Client(Closing):
     def patience(self, seconds: float) -> None:
         self._operations.patience = seconds
 
-    def config(  # noqa: PLR0913 - the options and two callbacks
+    def config[K: (str, bytes)](  # noqa: PLR0913 - the options and two callbacks
         self,
         prefix: K,
         *,

@@ -84,7 +84,7 @@ def _decrypt(value: bytes, identity: str | os.PathLike[str] | None) -> bytes:
         # pyrage.decrypt is quadratic in the recipients: 20 times slower than this for 200.
         file = BytesIO(b64decode(word[len(ENCRYPTION_MARKER) :]))
         age.decrypt_io(file, plain, [each for _, each in identities])
-    except (age.DecryptError, OSError, ValueError):
+    except age.DecryptError, OSError, ValueError:
         check_whole_word(value)  # A damaged word is the more exact reason.
         raise ValueError(f"it was not encrypted for the {subject}, or is truncated") from None
     return plain.getvalue()

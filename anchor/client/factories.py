@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.core.operations import Operations
 from anchor.client.history.reader import diff_reader, log_reader, selection
@@ -19,16 +19,8 @@ if TYPE_CHECKING:
     from anchor.client.history.points import PointLike
     from anchor.client.history.reader import DiffReader, LogReader
 
-WatchT = TypeVar("WatchT")
-ItemsT = TypeVar("ItemsT")
-LogT = TypeVar("LogT")
-DiffT = TypeVar("DiffT")
-LockT = TypeVar("LockT")
-ElectionT = TypeVar("ElectionT")
-TicksT = TypeVar("TicksT")
 
-
-class Factories(Operations[WatchT], Generic[WatchT, ItemsT, LogT, DiffT, LockT, ElectionT, TicksT]):
+class Factories[WatchT, ItemsT, LogT, DiffT, LockT, ElectionT, TicksT](Operations[WatchT]):
     """Adds these calls to ``Operations``. Each client's subclass names the classes to create.
 
     The docstrings describe the blocking client; :mod:`anchor.client.aio` lists the differences.

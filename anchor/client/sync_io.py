@@ -13,7 +13,7 @@ import math
 import ssl
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.clock import clock
 from anchor.client.errors import Unreachable
@@ -30,13 +30,12 @@ if TYPE_CHECKING:
     from anchor.client.http.connections import Request
     from anchor.client.http.credentials import Credentials
 
-T = TypeVar("T")
 
 _RECEIVE_BYTES = 1 << 16
 _MAX_POLL_SECONDS = 86_400.0
 
 
-def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_sync[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends, and return its result."""
     try:
         coroutine.send(None)

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
-
 _ENTRY_BYTES = 500  # for the objects around an entry's strings
 _MIN_ENTRIES = 32
 
 
-class BoundedCache(dict[K, V]):
+class BoundedCache[K, V](dict[K, V]):
     """A dict that is emptied when it is full, so that a hit costs no bookkeeping."""
 
     __slots__ = ("_max_bytes", "_used_bytes")

@@ -138,7 +138,7 @@ def parse_record(
             fields["was_healthy"] is True,
             float(fields.get("ttl", TTL_SECONDS)),  # 0.6.0 does not write it.
         )
-    except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+    except ValueError, TypeError, KeyError, OverflowError, RecursionError:
         return None
 
 

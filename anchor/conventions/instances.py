@@ -113,7 +113,7 @@ def parse(key: bytes, value: bytes, prefix: bytes | None = None) -> Instance:
         raise ValueError(f"the value has more than {MAX_VALUE_BYTES} bytes")
     try:
         fields = json.loads(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, dict) or not fields.keys() & {"host", "Addr"}:
         raise ValueError('the value is not a JSON object with "host" and "port", or with "Addr"')

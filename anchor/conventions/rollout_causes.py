@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import cache
-from typing import TYPE_CHECKING, Generic, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.conventions.rollouts import BROKEN, CURRENT, NEVER, Attempt, Status, Version, agree
 from anchor.conventions.text import printable
@@ -23,11 +23,7 @@ class _Change(Protocol):
     def revision(self) -> int: ...
 
 
-Change = TypeVar("Change", bound=_Change)
-_Change_co = TypeVar("_Change_co", bound=_Change, covariant=True)
-
-
-class History(Protocol[_Change_co]):
+class History[Change: _Change](Protocol):
     """The history of the keys. A prefix that ends with a NUL byte stands for a single key."""
 
     def if_available(self) -> AbstractContextManager[None]:
@@ -39,10 +35,10 @@ class History(Protocol[_Change_co]):
     def digest(self, prefix: str, revision: int) -> str:
         """Return the ``digest_of`` a prefix's keys."""
 
-    def first_change(self, prefix: str, since: int, until: int) -> _Change_co | None:
+    def first_change(self, prefix: str, since: int, until: int) -> Change | None:
         """Return the first change after ``since``, up to and including ``until``."""
 
-    def last_change(self, prefix: str, until: int) -> _Change_co | None:
+    def last_change(self, prefix: str, until: int) -> Change | None:
         """Return the last change that the history has, up to and including ``until``."""
 
     def last_revision(self, prefixes: tuple[str, ...], until: int) -> int:
@@ -52,7 +48,7 @@ class History(Protocol[_Change_co]):
         """Return the versions that have worked on the rollout's hosts."""
 
 
-class Cause(NamedTuple, Generic[Change]):
+class Cause[Change: _Change](NamedTuple):
     """The change of the keys on which a host has failed. It may consist of several writes."""
 
     revision: int  # of the last write
@@ -94,7 +90,7 @@ class Snapshot(NamedTuple):
         """The first host on which the rollout has failed."""
         return next((each for each in self.hosts if each.is_obstacle), None)
 
-    def with_last_changes(self, history: History[Change]) -> Iterator[Status]:
+    def with_last_changes[Change: _Change](self, history: History[Change]) -> Iterator[Status]:
         """Give each host the revision of its keys' last change.
 
         The attempt of a host that has died records when it read the keys instead.
@@ -108,7 +104,9 @@ class Snapshot(NamedTuple):
                     revision = find(tuple(prefixes), revision)
             yield replace(host, revision=revision)
 
-    def cause_of(self, obstacle: Status, history: History[Change]) -> Cause[Change] | None:
+    def cause_of[Change: _Change](
+        self, obstacle: Status, history: History[Change]
+    ) -> Cause[Change] | None:
         """Return the change on which a host has failed, or None if its keys have not changed."""
         failure = self.failures.get(obstacle.attempt) or self._render_failure(obstacle, history)
         if not failure.changed:
@@ -133,7 +131,7 @@ class Snapshot(NamedTuple):
                 return cause._replace(first=first, prefixes=[*firsts], good=first.revision - 1)
         return cause
 
-    def _render_failure(self, host: Status, history: History[Change]) -> Attempt:
+    def _render_failure[Change: _Change](self, host: Status, history: History[Change]) -> Attempt:
         """Describe keys that a host cannot render, and with which it thus makes no attempt."""
         proven = (each for each in history.proven() if each.prefixes.keys() == host.prefixes.keys())
         earlier = (each for each in proven if not agree(each.prefixes, host.prefixes))
@@ -145,7 +143,9 @@ class Snapshot(NamedTuple):
             good=good.revision, good_prefixes=good.prefixes,
         )  # fmt: skip
 
-    def steps(self, name: str, obstacle: Status, cause: Cause[Change] | None) -> Iterator[Step]:
+    def steps[Change: _Change](
+        self, name: str, obstacle: Status, cause: Cause[Change] | None
+    ) -> Iterator[Step]:
         """Yield what an operator can do about the failure of the rollout ``name``."""
         host = printable(obstacle.host)
         if 0 < self.failures.get(obstacle.attempt, Attempt()).until < NEVER:
@@ -163,7 +163,7 @@ class Snapshot(NamedTuple):
             yield Step("To try again:", Command(command_words("rollout", name, "--retry")))
 
 
-def _retained_good_revision(failure: Attempt, history: History[Change]) -> int:
+def _retained_good_revision[Change: _Change](failure: Attempt, history: History[Change]) -> int:
     """Return a revision in the history that has the last good keys, or 0."""
     if not failure.good or (oldest := history.first_retained(failure.good)) == failure.good:
         return failure.good
@@ -171,7 +171,7 @@ def _retained_good_revision(failure: Attempt, history: History[Change]) -> int:
     return oldest if digests.items() <= failure.good_prefixes.items() else 0
 
 
-def _revert_steps(cause: Cause[Change]) -> Iterator[Step]:
+def _revert_steps[Change: _Change](cause: Cause[Change]) -> Iterator[Step]:
     if cause.first:
         yield from (Step("To take it back:", each) for each in revert_commands(cause))
     elif cause.good and not _single_key(cause):
@@ -182,7 +182,7 @@ def _revert_steps(cause: Cause[Change]) -> Iterator[Step]:
         yield Step("The history has no good keys. Correct the keys, the template or the command.")
 
 
-def revert_commands(cause: Cause[Change], *flags: str) -> list[Command]:
+def revert_commands[Change: _Change](cause: Cause[Change], *flags: str) -> list[Command]:
     """Return the commands that restore the last good keys."""
     key, good = _single_key(cause), str(cause.good)
     if not key:
@@ -197,7 +197,7 @@ def revert_commands(cause: Cause[Change], *flags: str) -> list[Command]:
     ]
 
 
-def _single_key(cause: Cause[Change]) -> str:
+def _single_key[Change: _Change](cause: Cause[Change]) -> str:
     return cause.prefixes[0][:-1] if cause.prefixes[0].endswith("\0") else ""
 
 

@@ -6,7 +6,7 @@ search is complete and current.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
 from anchor.conventions.text import counted, joined, printable
@@ -20,7 +20,7 @@ RESULTS = FAIL, WARN, UNKNOWN, DENIED, PASS = "fail", "warn", "unknown", "denied
 _MAX_COUNT = 20  # A search may stop there.
 _MAX_NAMES, _MAX_NAME_CHARACTERS = 3, 60
 
-_Search: TypeAlias = "Mapping[str, Any]"
+type _Search = Mapping[str, Any]
 
 
 class _Problem(NamedTuple):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import shlex
 from itertools import count
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.conventions.addresses import is_ip_address
 from anchor.diagnostics.findings import Fix
@@ -35,7 +35,7 @@ class Variable(NamedTuple):
     suffix: str = ""
 
 
-Options: TypeAlias = "Mapping[str, str | bool | Variable]"
+type Options = Mapping[str, str | bool | Variable]
 """Values by flag name. True stands for a switch."""
 
 

@@ -111,7 +111,7 @@ def record_call(  # noqa: PLR0913, PLR0917 - the meter, and the fields of a samp
 def _parse(name: str, message: bytes) -> Message | None:
     try:
         return _PARSERS[name](message) if name in _PARSERS else None
-    except (DecodeError, EtcdError):
+    except DecodeError, EtcdError:
         return None
 
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from anchor.http2.grpc_framing import Status
 
-Code: TypeAlias = Status
+Code = Status
 
 
 class EtcdError(Exception):

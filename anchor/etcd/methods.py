@@ -17,7 +17,7 @@ The server handles metadata. With ``hasleader: true`` it runs a streaming method
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.etcd import election_pb2, health_pb2, lock_pb2
 from anchor.etcd import etcd_pb2 as pb
@@ -130,5 +130,5 @@ AUTH_METHODS = {
 """The methods for users and roles, which the JSON gateway does not serve."""
 
 
-Service: TypeAlias = Any
+type Service = Any
 """An object that has a function for each method's name. These raise only EtcdError."""

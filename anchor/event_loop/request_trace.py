@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from contextvars import ContextVar, copy_context
 from time import monotonic
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import gevent
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-WaitStages: TypeAlias = tuple[float, float, float]
+type WaitStages = tuple[float, float, float]
 """The seconds of replication, disk and apply in one wait for the store. The rest is queueing."""
 
 # A younger request is probably fast, so its waits are not split yet.
@@ -170,9 +170,6 @@ class Sending:
             self._trace.sending += monotonic() - self._began_at
 
 
-_T = TypeVar("_T")
-
-
 class Requester(Protocol):
     """The gRPC call or the HTTP connection that a request came from."""
 
@@ -201,7 +198,9 @@ def note_long_wait() -> None:
         listener()
 
 
-def spawn_with_context(function: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
+def spawn_with_context[T](
+    function: Callable[..., T], *arguments: object
+) -> gevent.Greenlet[..., T]:
     """Spawn a greenlet with a copy of the context variables, such as the authenticated user.
 
     ``gevent.spawn`` starts with an empty context.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.conventions.text import printable
 from anchor.formats.keys import USE_RAW
@@ -41,7 +41,7 @@ class TomlBare(Bare):
     __slots__ = ()
 
 
-Tree: TypeAlias = "str | list[Tree] | dict[str, Tree]"
+type Tree = str | list[Tree] | dict[str, Tree]
 
 _JSON_LITERAL = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?|true|false|null")
 _DECIMAL = re.compile(r"(?:(-)|\+)?(?=\.?[0-9])(0|[1-9][0-9]*)?(?:\.([0-9]*))?([eE][-+]?[0-9]+)?")
@@ -348,7 +348,7 @@ class _YamlReader:
 
 _MAX_YAML_NAME_BYTES = 1000  # An implicit key has at most 1024 characters (YAML 1.2, 7.4.2).
 
-_Written: TypeAlias = "dict[str, str | _Written]"
+type _Written = dict[str, str | _Written]
 
 
 def write_json(keys: Keys, *, typed: bool) -> list[str]:
@@ -419,7 +419,7 @@ def _typed(text: str, number: Callable[[str], str], name: Callable[[str], str]) 
     try:
         written = inline(json.loads(text, parse_int=Bare, parse_float=Bare))
         written.encode()  # fails for half of a surrogate pair
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return _string(text)
     return written
 

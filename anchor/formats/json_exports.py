@@ -12,7 +12,7 @@ from binascii import a2b_base64
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import chain
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.http.responses import bytes_of
 from anchor.conventions.text import printable
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from anchor.formats.text import Findings
 
-Json: TypeAlias = Any
+type Json = Any
 
 ETCD_START = re.compile(r'\{\s*"(header|kvs|count|more)"\s*:')
 
@@ -77,7 +77,7 @@ class JsonConverter:
     def _line(self, line: bytes) -> bytes:
         try:
             element = json.loads(line) if _FOREIGN_FIELD.search(line) else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             element = None  # the validation reports it
         converted = self._convert(element)
         return line + b"\n" if converted is element else _encode(converted)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.text import counted, printable
 from anchor.formats.text import ImportFormatError
@@ -15,8 +15,6 @@ CONDITION = re.compile(r"spring\.(config\.activate\.[\w-]+|profiles)(\[\d+\])?")
 """The names with which a document says when it applies."""
 
 _MAX_LISTED = 30
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
 
 
 class Document(NamedTuple):
@@ -58,16 +56,16 @@ def choose(documents: Sequence[Document], wanted: str) -> list[int]:
     )
 
 
-def override(
-    documents: Iterable[Mapping[_Key, _Value]], dotted: Callable[[_Key], str] = str
-) -> dict[_Key, _Value]:
+def override[Key, Value](
+    documents: Iterable[Mapping[Key, Value]], dotted: Callable[[Key], str] = str
+) -> dict[Key, Value]:
     """Combine the keys of documents. A later list replaces all of ``name[0]``, ``name[1]``, ...
 
     Keys for which ``dotted`` returns the same name are one setting, which keeps its first spelling.
     """
-    settings: dict[str, dict[_Key, _Value]] = {}
+    settings: dict[str, dict[Key, Value]] = {}
     for keys in documents:
-        later: dict[str, dict[_Key, _Value]] = {}
+        later: dict[str, dict[Key, Value]] = {}
         for key, value in keys.items():
             setting = re.split(r"\[\d+\]", dotted(key), maxsplit=1)[0]
             later.setdefault(setting, {})[key] = value

@@ -9,7 +9,7 @@ escapes in keys. What JSON cannot hold is an error.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.conventions.text import printable
 from anchor.formats.documents import (
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from anchor.formats.documents import Tree
 
-_Path: TypeAlias = tuple[str, ...]
+type _Path = tuple[str, ...]
 
 # The plain scalars that are the same JSON value in YAML 1.1 (yaml.org/type) and 1.2 (10.3.2).
 _YAML_LITERAL = re.compile(

@@ -30,7 +30,7 @@ the record. Such records are still read, always whole, and move when they are wr
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import KEY_PREFIX, MOD_REVISION, Stub, header_bytes, unpack_header
 from anchor.fsm.errors import MalformedStateError
@@ -38,8 +38,7 @@ from anchor.fsm.errors import MalformedStateError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-Get: TypeAlias = "Callable[[bytes], bytes | None]"  # the signature of ``StateStore.get``
-_Record = TypeVar("_Record", bytes, "bytes | None")
+type Get = Callable[[bytes], bytes | None]  # the signature of ``StateStore.get``
 
 MIN_SEPARATED_BYTES = 4 << 10
 """Below this size, a second record costs more than the copies that it saves.
@@ -97,7 +96,9 @@ def body_keys(stored_key: bytes, record: bytes) -> tuple[bytes, ...]:
     return body_key(stored_key, record), old_body_key(stored_key)
 
 
-def with_value(stored_key: bytes, record: _Record, get: Get) -> _Record:
+def with_value[Record: (bytes, bytes | None)](
+    stored_key: bytes, record: Record, get: Get
+) -> Record:
     """Return the record, or read the whole one if it is a Stub. Raises MalformedStateError."""
     if not isinstance(record, Stub):
         return record

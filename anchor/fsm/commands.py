@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 from zlib import crc32
 
 from anchor.fsm.transaction import Transaction
@@ -51,7 +51,7 @@ class Write(NamedTuple):
     lifetime: Lifetime | None = None
 
 
-WriteFields: TypeAlias = tuple[bytes, bytes | None, Condition | None, Dedup | Lifetime | None]
+type WriteFields = tuple[bytes, bytes | None, Condition | None, Dedup | Lifetime | None]
 """A Write as a plain tuple, which is faster to create. The state machine uses it internally.
 
 It cannot represent a write that is both deduplicated and expiring.
@@ -135,8 +135,8 @@ class SetAccess(NamedTuple):
     changes: tuple[tuple[bytes, bytes], ...]
 
 
-SessionCommand: TypeAlias = OpenSession | KeepAlive | CloseSession
-Command: TypeAlias = Write | Transaction | SessionCommand | Compact | BumpRevision | SetAccess
+SessionCommand = OpenSession | KeepAlive | CloseSession
+Command = Write | Transaction | SessionCommand | Compact | BumpRevision | SetAccess
 
 
 class Status(IntEnum):
@@ -195,7 +195,7 @@ class Result(NamedTuple):
         return AbortReason(self.version) if self.status is Status.ABORTED else None
 
 
-ResultFields: TypeAlias = tuple[int, int, int, int, int, bytes]
+type ResultFields = tuple[int, int, int, int, int, bytes]
 """A Result as a plain tuple: flags, create_index, mod_index, version, revision and counts.
 
 The flags are twice the status, plus EXISTED and REPLAYED. Sessions cache hundreds of thousands of

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from itertools import chain
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding import records
@@ -213,7 +213,7 @@ class KeyReader:
             yield changes[-1][CHANGE_REVISION], later
 
 
-Batch: TypeAlias = list[tuple[bytes, bytes]]
+type Batch = list[tuple[bytes, bytes]]
 """Keys with their stored records. A batch is never empty."""
 
 BATCH_BYTES = 64 << 10

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
-Items: TypeAlias = Iterator[tuple[bytes, bytes]]  # keys in order, with their records
+type Items = Iterator[tuple[bytes, bytes]]  # keys in order, with their records
 ITEM_KEY: Final = 0
 ITEM_RECORD: Final = 1
-Iterate: TypeAlias = Callable[[bytes, bytes], Items]  # the signature of ``StateStore.iterate``
-Changes: TypeAlias = Mapping[bytes, bytes | None]  # None deletes a key
+type Iterate = Callable[[bytes, bytes], Items]  # the signature of ``StateStore.iterate``
+type Changes = Mapping[bytes, bytes | None]  # None deletes a key
 
 
 class ChangesWithGaps(dict[bytes, bytes | None]):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 from functools import lru_cache
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias, Union
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from anchor.fsm.write_options import Dedup, Lifetime
@@ -101,8 +101,8 @@ class Transaction(NamedTuple):
     dedup: Dedup | None = None
 
 
-Operation: TypeAlias = Union[Put, DeleteRange, Range, Transaction]  # noqa: UP007 - quoted below
-_Path: TypeAlias = tuple[int | str, ...]
+Operation = Put | DeleteRange | Range | Transaction
+type _Path = tuple[int | str, ...]
 
 
 class InvalidTransactionError(Exception):
@@ -160,7 +160,7 @@ def _count_operations(transaction: Transaction) -> int:
     return len(operations) + sum(map(_count_operations, nested))
 
 
-KeyRange: TypeAlias = "tuple[bytes, bytes | None]"
+type KeyRange = tuple[bytes, bytes | None]
 """A half-open key range (start, end). An end of None is unbounded."""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 
 class Condition(NamedTuple):
@@ -45,7 +45,7 @@ class IdempotencyKey(NamedTuple):
     other_digest: bytes = b""
 
 
-Dedup: TypeAlias = SessionSequence | IdempotencyKey
+type Dedup = SessionSequence | IdempotencyKey
 
 
 class Lifetime(NamedTuple):

@@ -20,7 +20,7 @@ The owner of the socket creates an :class:`Http2Connection`, calls ``start``, an
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
 from anchor.http2 import frames
 from anchor.http2.frames import (
@@ -60,11 +60,6 @@ class Stream:
     remote_ended: bool  # the peer has sent END_STREAM
 
 
-S = TypeVar("S", bound=Stream)
-R = TypeVar("R")
-S_contra = TypeVar("S_contra", bound=Stream, contravariant=True)
-
-
 @dataclass(frozen=True, slots=True)
 class Limits:
     """What this endpoint initially allows its peer to send."""
@@ -76,7 +71,7 @@ class Limits:
     max_header_bytes: int = 16 << 10  # a block is decoded without a pause
 
 
-class EventHandler(Protocol[S_contra, R]):
+class EventHandler[S: Stream, R](Protocol):
     """Receives the events of a connection during ``receive``. May raise ProtocolError."""
 
     def parse_request(self, headers: Headers, /) -> R:
@@ -85,10 +80,10 @@ class EventHandler(Protocol[S_contra, R]):
     def on_request(self, stream_id: int, request: R, /) -> None:
         """The client opened a stream. Call ``add_stream``, or else respond or reset it."""
 
-    def on_headers(self, stream: S_contra, headers: Headers, /) -> None:
+    def on_headers(self, stream: S, headers: Headers, /) -> None:
         """Response headers or trailers arrived."""
 
-    def on_data(self, stream: S_contra, data: bytes | memoryview, window_bytes: int, /) -> None:
+    def on_data(self, stream: S, data: bytes | memoryview, window_bytes: int, /) -> None:
         """Data arrived, which used ``window_bytes`` of both receive windows with its padding.
 
         A large frame may arrive in pieces. A view keeps up to four times its size in memory.
@@ -98,17 +93,17 @@ class EventHandler(Protocol[S_contra, R]):
     def on_data_discarded(self, window_bytes: int, /) -> None:
         """Data for a closed stream used this much of the connection's receive window."""
 
-    def on_reset(self, stream: S_contra, code: int, /) -> None:
+    def on_reset(self, stream: S, code: int, /) -> None:
         """The peer reset the stream, or the connection did so after a stream error."""
 
-    def on_window_opened(self, stream: S_contra | None, /) -> None:
+    def on_window_opened(self, stream: S | None, /) -> None:
         """The send window of this stream, or of the connection if None, may have grown."""
 
     def on_goaway(self, last_stream_id: int, code: int, detail: str, /) -> None:
         """The peer is shutting down. It may repeat this with a lower stream ID (§6.8)."""
 
 
-class Http2Connection(Generic[S, R]):
+class Http2Connection[S: Stream, R]:
     """The client or server side of a connection."""
 
     def __init__(

@@ -13,7 +13,7 @@ The encoder never uses the dynamic table, so its output can be computed once for
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from hpack import HPACKError
 from hpack.huffman_table import decode_huffman
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
 Field = tuple[bytes, bytes]
 Headers = list[Field]
-R = TypeVar("R")
 
 EMPTY_TABLE_UPDATE = b"\x20"  # §6.3: sets the size of the dynamic table to 0
 _MAX_CACHED_BLOCKS = 128
@@ -61,7 +60,7 @@ def decoded_bytes(fields: Headers) -> int:
     return sum([len(name) + len(value) for name, value in fields])
 
 
-class HeaderDecoder(Generic[R]):
+class HeaderDecoder[R]:
     """Decodes the blocks of one connection, all of which must pass through it in order.
 
     ``parse_request`` converts the fields of a request to the form that ``decode_request`` returns.

@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias, get_args
+from typing import TYPE_CHECKING, Literal, NamedTuple, get_args
 
 from gevent.event import Event as Flag
 
@@ -22,9 +22,7 @@ from anchor.conventions.points import format_time
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-Kind: TypeAlias = Literal[
-    "audit", "disk", "election", "login", "membership", "node", "refusal", "snapshot"
-]
+Kind = Literal["audit", "disk", "election", "login", "membership", "node", "refusal", "snapshot"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 MAX_EVENTS_PER_KIND = 200
 

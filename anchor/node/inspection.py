@@ -167,7 +167,7 @@ class Inspection:
 def _parse_object(text: bytes) -> Document | None:
     try:
         content = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return content if isinstance(content, dict) else None
 

@@ -6,7 +6,7 @@ here runs on the event loop's thread, so nothing needs a lock.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub, getcurrent
 
@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from greenlet import greenlet
-
-_T = TypeVar("_T")
 
 
 class Signal:
@@ -111,7 +109,7 @@ class Waiter:
         return self._outcomes[0]
 
 
-def in_thread(call: Callable[[], _T]) -> _T:
+def in_thread[T](call: Callable[[], T]) -> T:
     """Run a blocking call in a native thread. Blocks this greenlet."""
-    result: _T = get_hub().threadpool.apply(call)
+    result: T = get_hub().threadpool.apply(call)
     return result

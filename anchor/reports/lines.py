@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import enum
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.conventions.text import is_encrypted, printable
 
@@ -26,7 +26,7 @@ class Style(enum.Enum):
     ADDED_PART = "32;7"
 
 
-Line: TypeAlias = list[tuple[str, Style]]
+Line = list[tuple[str, Style]]
 
 
 class ItemLine(Line):

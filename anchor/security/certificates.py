@@ -227,7 +227,7 @@ def _name(text: str) -> x509.Name:
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
-    """Return the key usage extension. From 3.13 on, Python rejects a CA without one."""
+    """Return the key usage extension. Python rejects a CA without one."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         key_cert_sign=signs_certificates,

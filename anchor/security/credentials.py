@@ -136,7 +136,7 @@ def load(files: CredentialFiles, node_id: str) -> TlsContexts:
     to_nodes = _context(peer, ssl.PROTOCOL_TLS_CLIENT)
     try:
         for_x25519_clients.set_ecdh_curve("X25519")
-    except ssl.SSLError:  # Debian 12's Python 3.11.2 lacks X25519
+    except ssl.SSLError:  # OpenSSL may lack X25519, as in FIPS mode
         for_x25519_clients = for_clients
     for context in (for_clients, for_x25519_clients):
         context.verify_mode = ssl.CERT_OPTIONAL

@@ -41,7 +41,7 @@ def decoding(file: Path, part: str = "name") -> Iterator[None]:
     """Raise MalformedCertificateError if the block cannot decode a certificate of this file."""
     try:
         yield
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         raise MalformedCertificateError(file, part) from None
 
 
@@ -122,7 +122,7 @@ def certificates_in(text: str) -> Iterator[bytes]:
 
 def verified_chain(session: ssl.SSLObject) -> list[ChainCertificate]:
     """Return the other side's chain up to the trusted CA; empty for a resumed session."""
-    # Python 3.13 made this method public, but without the decoded fields.
+    # The public method of this name omits the decoded fields.
     chain = session._sslobj.get_verified_chain() or ()  # type: ignore[attr-defined]  # noqa: SLF001
     return [
         ChainCertificate.parse(

@@ -62,7 +62,7 @@ def _uses_proxy(url: str) -> bool:
 def _opener(ca: str) -> OpenerDirector:
     """Return an opener without urllib's handlers for redirects and for other schemes."""
     context = ssl.create_default_context(cadata=ca or None)
-    # Python 3.13 would reject the CAs of many companies and Kubernetes clusters, unlike curl.
+    # Python would reject the CAs of many companies and Kubernetes clusters, unlike curl.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     opener = OpenerDirector()
     opener.add_handler(ProxyHandler())
@@ -74,7 +74,7 @@ def _get_object(opener: OpenerDirector, url: str) -> dict[str, object]:
     request = Request(url, headers=_HEADERS)  # noqa: S310 - the opener supports only HTTPS
     try:
         response = opener.open(request, timeout=TIMEOUT_SECONDS)
-    except (ValueError, InvalidURL):  # Their messages quote the proxy's URL, with its password.
+    except ValueError, InvalidURL:  # Their messages quote the proxy's URL, with its password.
         raise ValueError("this URL or the one in the node's HTTPS_PROXY is malformed") from None
     with response:
         if response.status != HTTPStatus.OK:
@@ -86,7 +86,7 @@ def _get_object(opener: OpenerDirector, url: str) -> dict[str, object]:
         raise ValueError(f"the response has more than {MAX_RESPONSE_BYTES >> 10} KiB")
     try:
         content = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         content = None
     if not isinstance(content, dict):
         raise ValueError("the response is not a JSON object")  # noqa: TRY004 - bad input

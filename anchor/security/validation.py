@@ -157,8 +157,7 @@ def create_context(
     # A resumed TLS session could outlive its certificate. Python cannot disable TLS 1.2 resumption
     # by session id, so the handshake checks the expiry in that case.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
-    # Debian 12's Python sets this, and a truncated stream would look complete.
-    context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
+    context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF  # a truncated stream would look complete
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0
     else:
@@ -169,7 +168,7 @@ def create_context(
         context.verify_flags |= _NO_CHECK_TIME
     try:
         context.load_verify_locations(cadata=ca_pem)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         reject(files.ca, "is not a PEM certificate")
     try:
         # Without the callback, OpenSSL would prompt for a password on the terminal.

@@ -31,7 +31,7 @@ def allows_server_authentication(der: bytes) -> bool:
     try:
         usage = _extension(der, _EXTENDED_KEY_USAGE)
         return usage is None or any(purpose == _SERVER_AUTH for _, purpose in _sequence(usage))
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return False
 
 

@@ -51,7 +51,7 @@ def marked_index(directory: DataDirectory) -> int:
     try:
         mark = (directory.path / APPLIED_FILE).read_bytes()
         index: int = _POSITION.unpack_from(mark)[0]
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return 0
     log = directory.log
     is_in_log = log.first_index() <= index <= log.last_index()

@@ -86,7 +86,7 @@ def live_identity(path: Path) -> Identity | None:
                     Path(links, file.name).symlink_to(file)
             with closing(RaftDatabase(Path(links), read_only=True)) as database:
                 return read_identity(database)
-    except (OSError, StorageError):
+    except OSError, StorageError:
         return None
 
 

@@ -19,18 +19,16 @@ import threading
 from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-_Error = TypeVar("_Error", bound=Exception)
 
-
-def serve(
+def serve[Error: Exception](
     open_service: Callable[..., object],
-    expected: type[_Error] | tuple[type[_Error], ...] = (),
-    describe: Callable[[_Error], dict[str, object]] = lambda error: {"reason": str(error)},
+    expected: type[Error] | tuple[type[Error], ...] = (),
+    describe: Callable[[Error], dict[str, object]] = lambda error: {"reason": str(error)},
 ) -> None:
     """Call the methods of the service that ``open_service`` returns for the settings.
 

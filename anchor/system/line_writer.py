@@ -139,7 +139,7 @@ class LineWriter:
     def _has_room(self, seconds: float | None) -> bool:
         try:
             return bool(select([], [self.descriptor], [], seconds)[1])
-        except (OSError, ValueError):  # The write reports it.
+        except OSError, ValueError:  # The write reports it.
             return True
 
 

@@ -18,9 +18,9 @@ TYPE_CHECKING = False  # ``typing`` and ``signal`` would take 3 MiB
 if TYPE_CHECKING:
     import signal
     from collections.abc import Callable
-    from typing import NoReturn, TypeAlias
+    from typing import NoReturn
 
-    OnFailure: TypeAlias = Callable[[str, int], int]
+    type OnFailure = Callable[[str, int], int]
     """Takes a message and an exit code, and returns the final exit code.
 
     The message is empty if the node's process has logged the reason itself.

@@ -161,7 +161,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, Any]:
     """Restore the variables last, because other fixtures may clean up with them, or reset them."""
     yield
     _restore_variables(item.config)
@@ -180,7 +180,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)  # the older kind of wrapper, which pytest 7 has too
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
     """Add the nodes' logs to the report of a failed test."""
     report: pytest.TestReport = (yield).get_result()
     for fixture, cluster in item.stash.get(_LENT, []) if report.failed else ():

@@ -7,17 +7,15 @@ ones supersede it.
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 
-
-class Outbox(Generic[T]):
+class Outbox[T]:
     """A bounded queue.
 
     The consumer either blocks in ``wait`` or sets ``listener``, which is called after each ``put``

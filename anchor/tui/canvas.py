@@ -7,7 +7,7 @@ style expresses meaning; :mod:`anchor.tui.themes` maps it to a colour.
 from __future__ import annotations
 
 import enum
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.tui.text import cells_of, escape, width_of
 
@@ -27,7 +27,7 @@ class Style(enum.Enum):
     BAD = "error"
 
 
-Cell: TypeAlias = tuple[str, Style, bool]
+type Cell = tuple[str, Style, bool]
 """A character, its style and whether it is highlighted. An empty one follows a wide character."""
 
 BLANK: Cell = (" ", Style.PLAIN, False)

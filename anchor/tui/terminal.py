@@ -204,7 +204,7 @@ class Terminal:
         while True:
             try:
                 event = self._screen.get_event()
-            except (ValueError, struct.error, curses.error):
+            except ValueError, struct.error, curses.error:
                 continue  # an invalid character or a partial mouse event
             if event is None:
                 return

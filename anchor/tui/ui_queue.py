@@ -11,15 +11,13 @@ import select
 import signal
 import socket
 import threading
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-Message = TypeVar("Message")
 
-
-class UiQueue(Generic[Message]):
+class UiQueue[Message]:
     """A FIFO queue. Any thread may ``put``; one thread takes and waits."""
 
     def __init__(self) -> None:

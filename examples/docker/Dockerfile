@@ -11,8 +11,7 @@
 # file inside Docker, from PyPI and conda-forge. So does the first if you omit --standalone.
 
 # This Python only runs the build. The image has that of the standalone file.
-ARG PYTHON=3.11
-FROM python:${PYTHON}-slim AS build
+FROM python:3.14-slim AS build
 # Mirrors to use instead of PyPI and conda-forge.
 ARG PIP_INDEX_URL
 ARG CONDA_FORGE_URL

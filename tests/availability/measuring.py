@@ -86,7 +86,7 @@ class Probe:
             self._connection.request(method, path, body, headers)
             response = self._connection.getresponse()
             response.read()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._connection.close()
             return False
         return response.status == http.client.OK

@@ -282,7 +282,7 @@ def get_json(node: NodeProcess, path: str) -> dict[str, Any] | None:
         return None
     try:
         code, _, body = node.request("GET", path, timeout=2.0)
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     document: dict[str, Any] = json.loads(body)
     return document if code == 200 else None

@@ -9,10 +9,9 @@ from pathlib import Path
 
 from tests.support.programs.conda import require_package
 
-SUPPORTED = ("3.11", "3.12", "3.13", "3.14")
+SUPPORTED = f"3.{sys.version_info.minor}"
 TOO_NEW = "3.15"  # for the server, but not for the client
-RUNNING = f"3.{sys.version_info.minor}"  # the other tests cover this one
-OTHERS = [each for each in SUPPORTED if each != RUNNING]
+TOO_OLD = "3.10"  # the oldest that can fetch the pinned CPython
 
 
 def find_python(version: str) -> Path:

@@ -10,6 +10,7 @@ import itertools
 import os
 import signal
 import subprocess
+import sys
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -33,8 +34,8 @@ ENVIRONMENT = {
 ROOT_CACHE = f"{ENVIRONMENT['XDG_CACHE_HOME']}/anchor"
 _NUMBERS = itertools.count()
 
-# Runs as root in the new namespaces. $1 is an empty directory for the overlay, and $2 is the
-# directory to mount at /mnt/nas, if any.
+# Runs as root in the new namespaces. $1 is an empty directory for the overlay, $2 is the
+# directory to mount at /mnt/nas, if any, and $3 is the prefix of the system's Python.
 _BOOT = r"""
 set -eu
 mount --make-rprivate /
@@ -59,6 +60,11 @@ ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 mount -t tmpfs -o mode=755 tmpfs run
 [ -z "$2" ] || { mkdir -p mnt/nas && mount --bind "$2" mnt/nas; }
+mkdir -p opt/system-python
+mount --bind "$3" opt/system-python
+rm -f usr/bin/python3* usr/local/bin/python3*
+ln -s /opt/system-python/bin/python3.14 usr/bin
+ln -s python3.14 usr/bin/python3
 rm -rf etc/systemd/system etc/fstab etc/machine-id
 rm -rf lib/systemd/system/*.wants lib/systemd/system-generators
 mkdir -p etc/systemd/system var/log/journal
@@ -104,10 +110,11 @@ class Machine:
         self._cgroup.mkdir()
         # The current cgroup becomes the root of the cgroup namespace, so enter it before unshare.
         enter = 'echo $$ >"$0"/cgroup.procs; exec unshare --mount --pid --uts --ipc --net --cgroup '
-        enter += '--fork bash -c "$1" boot "$2" "$3"'
+        enter += '--fork bash -c "$1" boot "${@:2}"'
+        arguments = self._directory, self._nas, sys.base_prefix
         with self._log.open("w") as log:
             self._process = subprocess.Popen(
-                ["bash", "-c", enter, self._cgroup, _BOOT, self._directory, self._nas],
+                ["bash", "-c", enter, self._cgroup, _BOOT, *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from build_zipapp import cpython
-from tests.packaging.interpreters import TOO_NEW, find_python
+from tests.packaging.interpreters import TOO_NEW, TOO_OLD, find_python
 from tests.support.packaging.built_file import PYTHON, ROOT
 
 pytestmark = pytest.mark.system
@@ -65,14 +65,14 @@ def test_the_pinned_python_finds_the_hosts_terminal_descriptions():
 @pytest.mark.long
 def test_without_a_supported_python_the_build_is_standalone(run, tmp_path):
     file = tmp_path / "anchor.pyz"
-    result = run("3.9", "build_zipapp.py", "--output", file)
+    result = run(TOO_OLD, "build_zipapp.py", "--output", file)
     assert result.returncode == 0, result.stderr
     assert "; using the pinned CPython 3.14 and --standalone\n" in result.stderr
     assert file.read_bytes().startswith(b"#!/bin/sh\n")
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("version", ["3.6", "3.8"])
+@pytest.mark.parametrize("version", ["3.6", "3.9"])
 @pytest.mark.parametrize("program", [["build_zipapp.py"], ["-m", "tests"]])
 def test_a_python_that_is_too_old_to_fetch_another_gets_a_one_line_error(run, version, program):
     result = run(version, *program)
@@ -83,7 +83,7 @@ def test_a_python_that_is_too_old_to_fetch_another_gets_a_one_line_error(run, ve
 
 @pytest.mark.parametrize(
     ("version", "status", "problem"),
-    [("3.9", 200, ", not the pinned "), (TOO_NEW, 404, ": cannot download linux-")],
+    [(TOO_OLD, 200, ", not the pinned "), (TOO_NEW, 404, ": cannot download linux-")],
 )
 def test_a_wrong_or_missing_package_is_reported_and_not_cached(
     run, tmp_path, version, status, problem
@@ -95,7 +95,8 @@ def test_a_wrong_or_missing_package_is_reported_and_not_cached(
             self.wfile.write(b"not a package")
 
     shutil.copytree(ROOT / ".build", tmp_path / ".build")
-    shutil.copy(ROOT / "build_zipapp.py", tmp_path)
+    for name in ("build_zipapp.py", ".python-version"):
+        shutil.copy(ROOT / name, tmp_path)
     with HTTPServer(("127.0.0.1", 0), Mirror) as mirror:
         threading.Thread(target=mirror.serve_forever).start()
         try:

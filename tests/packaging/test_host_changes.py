@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.interpreters import OTHERS, find_python
+from tests.packaging.interpreters import TOO_NEW, find_python
 from tests.support.backup.location_keys import new_identity
 from tests.support.packaging import smoke
-from tests.support.packaging.built_file import PYTHON, copy_cache
+from tests.support.packaging.built_file import PATH, PYTHON, copy_cache
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
 from tests.support.waiting import eventually
@@ -39,7 +39,7 @@ class Host:
         self.python.symlink_to(PYTHON)
         self.peer_port, self.port = free_ports(2)
         self.command = ["env", f"SHIV_ROOT={self.cache}", f"ANCHOR_ENDPOINTS=127.0.0.1:{self.port}"]
-        self.command += [str(self.python), str(self.pyz)]
+        self.command += [f"PATH={PATH}", str(self.python), str(self.pyz)]
 
     def run(self, *arguments: str) -> str:
         result = subprocess.run(
@@ -131,7 +131,7 @@ def wait_for_backups(host: Host, node: smoke.Program) -> None:
 
 @with_both_files
 def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) -> None:
-    other = find_python(OTHERS[-1])
+    other = find_python(TOO_NEW)
     node = start_with_backups(host)
     cron = host.start("cron", "cron", "job", "@every 1s", "--", "echo", "has run")
     wait_for_more(cron.log, "has run")
@@ -174,13 +174,13 @@ def test_programs_start_if_the_cache_goes_right_after_its_check(
 
 
 def test_children_run_on_the_successor_of_a_removed_python(host: Host) -> None:
-    other, removed = find_python(OTHERS[-1]), host.directory / "old" / "bin" / PYTHON.name
+    removed = host.directory / "old" / "bin" / PYTHON.name
     removed.parent.mkdir(parents=True)
     shutil.copy(PYTHON, removed)
     (host.directory / "old" / "lib").symlink_to(Path(sys.base_prefix, "lib"))
     host.point_python_at(removed)
     node = start_with_backups(host)
-    host.point_python_at(other)
+    host.point_python_at(PYTHON)
     shutil.rmtree(host.directory / "old")
     wait_for_backups(host, node)
 
@@ -209,7 +209,7 @@ def test_a_start_repairs_every_kind_of_damage(host: Host) -> None:
 
 @with_both_files
 def test_a_node_that_waits_for_space_restarts_after_the_host_has_changed(host: Host) -> None:
-    other = find_python(OTHERS[-1])
+    other = find_python(TOO_NEW)
     with small_disk(host.directory / "data", "size=100m") as disk:
         with (disk / "filler").open("wb") as filler:
             os.posix_fallocate(filler.fileno(), 0, (100 << 20) - 16384)

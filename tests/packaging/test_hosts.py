@@ -1,21 +1,17 @@
-"""One built file works on every supported Python, on the oldest glibc and on ARM64."""
+"""One built file works on the oldest glibc and on ARM64."""
 
 import platform
 import re
 import shlex
 import shutil
 import subprocess
-from contextlib import ExitStack
-from functools import partial
 
 import pytest
 
-from tests.packaging.interpreters import SUPPORTED, find_python
 from tests.support.cli.pty_terminal import Terminal
-from tests.support.packaging import smoke
 from tests.support.packaging.built_file import PYTHON, ROOT, back_up_to_s3, build, run, serve
 from tests.support.plugins.tiers import UNSUPPORTED
-from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
+from tests.support.ports import consecutive_ports
 from tests.support.programs import debian
 from tests.support.programs.conda import require_package
 
@@ -47,15 +43,14 @@ def check_features(program, directory, s3):
         terminal.shows("a leads")
 
 
-@pytest.mark.parametrize("version", SUPPORTED)
-def test_the_file_works_on_each_python(version, pyz, tmp_path, s3):
-    check_features((*only_python(tmp_path, find_python(version)), pyz), tmp_path, s3)
-    assert list(tmp_path.glob(f"cache/*-{version}"))
+def test_the_file_needs_only_python_on_the_path(pyz, tmp_path, s3):
+    check_features((*only_python(tmp_path, PYTHON), pyz), tmp_path, s3)
+    assert list(tmp_path.glob("cache/*-3.14"))
 
 
 @on_x86
 def test_the_file_works_on_glibc_2_28(pyz, tmp_path, s3):
-    prefix = require_package("python=3.11", "libstdcxx", "sysroot_linux-64=2.28").parent
+    prefix = require_package("python=3.14", "libstdcxx", "sysroot_linux-64=2.28").parent
     (libraries,) = prefix.glob("x86_64-*/sysroot/lib64")
     # This loader cannot set argv[0], so a module tells Python what to start its children with.
     script = tmp_path / "bin" / "python3"
@@ -66,7 +61,7 @@ def test_the_file_works_on_glibc_2_28(pyz, tmp_path, s3):
         "else: runpy.run_path(sys.argv[0], run_name='__main__')"
     )
     loader = (libraries / "ld-linux-x86-64.so.2", "--library-path", f"{libraries}:{prefix}/lib")
-    python = (prefix / "bin" / "python3.11", "-I", "-S", "-c", start, script)
+    python = (prefix / "bin" / "python3.14", "-I", "-S", "-c", start, script)
     environment = only_python(tmp_path, *loader, *python)
     version = [script, "-c", "import os; print(os.confstr('CS_GNU_LIBC_VERSION'))"]
     assert subprocess.check_output(version) == b"glibc 2.28\n"
@@ -77,17 +72,17 @@ def test_the_file_works_on_glibc_2_28(pyz, tmp_path, s3):
 @pytest.mark.exclusive  # Other tests starve the emulated backup, which has a low priority.
 def test_a_file_for_both_architectures_works_on_both(tmp_path, s3):
     qemu = debian.require_packages("bookworm", "qemu-user-static") / "usr/bin/qemu-aarch64-static"
-    packages = ("python=3.11", "libstdcxx", "sysroot_linux-aarch64=2.28")
+    packages = ("python=3.14", "libstdcxx", "sysroot_linux-aarch64=2.28")
     prefix = require_package(*packages, platform="linux-aarch64").parent
     (sysroot,) = prefix.glob("aarch64-*/sysroot")
     file = tmp_path / "anchor.pyz"
     build(ROOT, file, PYTHON, "--arch", "all")
     serve(PYTHON, file, directory=tmp_path / "x86")
     emulator = (qemu, "-L", sysroot, "-0", tmp_path / "bin/python3")
-    environment = only_python(tmp_path, *emulator, prefix / "bin" / "python3.11")
+    environment = only_python(tmp_path, *emulator, prefix / "bin" / "python3.14")
     (tmp_path / "pyvenv.cfg").write_text(f"home = {prefix}/bin\n")  # finds its standard library
     check_features((*environment, file), tmp_path, s3)
-    assert list(tmp_path.glob("cache/*_aarch64-3.11"))
+    assert list(tmp_path.glob("cache/*_aarch64-3.14"))
 
 
 # Since Linux 6.7, a user namespace has its own table of emulators. The shell is not emulated, so
@@ -118,23 +113,3 @@ def test_a_standalone_file_for_arm64_works_there_and_names_its_architecture(tmp_
     assert re.fullmatch(r".* needs Linux aarch64 .* this is Linux x86_64.*--arch.*\n", here.stderr)
     emulation = "unshare", "--map-root-user", "--mount", "sh", "-ec", ON_ARM64, "sh", qemu, loader
     back_up_to_s3(*environment, *emulation, file, s3=s3, directory=tmp_path)
-
-
-def test_members_with_different_pythons_form_a_cluster_and_can_change_theirs(pyz, tmp_path):
-    count, pythons = len(SUPPORTED), [find_python(version) for version in SUPPORTED]
-    base = consecutive_ports(count)
-    ports = [base + HTTP_PORT_OFFSET + number for number in range(count)]
-
-    def start(number, python):
-        flags = [f"--id=n{number}", f"--port={base + number}", f"--dir={tmp_path}/n{number}"]
-        flags += [f"--peers=localhost:{base}"] if number else []
-        node = smoke.start([python, pyz, *flags], tmp_path, f"n{number}", cleanup)
-        smoke.wait_for("a voter", partial(smoke.is_voter, ports[number]))
-        smoke.wait_for("a write", partial(smoke.try_put, ports[number], f"k{number}", b"v"))
-        return node
-
-    with ExitStack() as cleanup:
-        nodes = [start(*each) for each in enumerate(pythons)]
-        nodes[0].kill()
-        start(0, pythons[-1])
-        smoke.expect_everywhere({f"k{number}": b"v" for number in range(count)}, ports)

@@ -17,7 +17,7 @@ from anchor.conventions.jobs import Record
 from build_zipapp import fill_context
 from tests.support.packaging.containers import OFFLINE, RunningContainer
 from tests.support.packaging.dockerfile import StepError, steps, variables
-from tests.support.packaging.image import CONTEXT, PYTHON, SUITES, image_of, make, size_bytes
+from tests.support.packaging.image import CONTEXT, image_of, make, size_bytes
 from tests.support.programs import debian
 from tests.support.waiting import eventually
 
@@ -43,8 +43,8 @@ os.kill(int(cron), signal.SIGTERM)
 @pytest.fixture(name="_root")
 def root_without_docker() -> None:
     """Skip the test if an image cannot be built here."""
-    if PYTHON not in SUITES or os.geteuid() != 0:
-        pytest.skip("needs root and a Debian release with this Python")
+    if os.geteuid() != 0:
+        pytest.skip("needs root")
     debian.require_packages("bookworm", "mmdebstrap")
 
 

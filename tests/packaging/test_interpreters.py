@@ -1,4 +1,4 @@
-"""Every supported Python builds the same file, and other platforms get a one-line error."""
+"""Any Python builds the same file, and other platforms get a one-line error."""
 
 from __future__ import annotations
 
@@ -12,19 +12,20 @@ from pathlib import Path
 import pytest
 
 import build_zipapp
-from tests.packaging.interpreters import OTHERS, find_python
-from tests.support.packaging.built_file import ROOT, build
+from tests.packaging.interpreters import TOO_NEW, find_python
+from tests.support.packaging.built_file import PATH, ROOT, build
 
 pytestmark = pytest.mark.extended
 
 
 @pytest.mark.long
-def test_another_python_builds_the_same_contents(pyz: Path, tmp_path: Path) -> None:
+def test_another_python_builds_the_same_contents(pyz, tmp_path, monkeypatch) -> None:
     def contents(file: Path) -> dict[str, int]:
         with zipfile.ZipFile(file) as archive:
             return {entry.filename: entry.CRC for entry in archive.infolist()}
 
-    build(ROOT, tmp_path / "anchor.pyz", find_python(OTHERS[-1]))
+    monkeypatch.setenv("PATH", PATH)
+    build(ROOT, tmp_path / "anchor.pyz", find_python(TOO_NEW))
     assert contents(tmp_path / "anchor.pyz") == contents(pyz)
 
 
@@ -81,4 +82,4 @@ def test_a_python_without_ensurepip_gets_an_installation_hint(
 
 def test_pyproject_requires_the_same_python_versions() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert project["requires-python"] == ">=3.11,<3.15"
+    assert project["requires-python"] == ">=3.14,<3.15"

@@ -157,18 +157,14 @@ def test_damaged_bytecode_is_compiled_again(archive: Path, tmp_path: Path, kept_
     assert len(bytecode.read_bytes()) == len(intact)
 
 
-def test_only_this_interpreters_libraries_are_unpacked(archive: Path, tmp_path: Path) -> None:
-    layers = {
-        "a": launcher.anchor_bundle.MACHINE,
-        "b": launcher.TARGET,
-        "c": "m68k",
-        "d": f"{launcher.TARGET}0",
-    }
+def test_only_this_machines_libraries_are_unpacked(archive: Path, tmp_path: Path) -> None:
+    machine = launcher.anchor_bundle.MACHINE
+    layers = {"a": machine, "b": "m68k", "c": f"{machine}0"}
     with zipfile.ZipFile(archive, "a") as file:
         for name, layer in layers.items():
             file.writestr(f"native/{layer}/{name}.so", b"")
     packages = provide(archive, tmp_path / "root").parent.parent
-    assert {path.stem for path in packages.glob("*.so")} == {"a", "b", "native"}
+    assert {path.stem for path in packages.glob("*.so")} == {"a", "native"}
 
 
 def test_a_deleted_file_is_restored(archive: Path, tmp_path: Path) -> None:

@@ -21,11 +21,11 @@ def pins(lock: str) -> set[str]:
     return set(re.findall(r"^(\S+==\S+)", LOCKS[lock], re.MULTILINE))
 
 
-def installed(lock: str, python: dict[str, str]) -> set[str]:
+def installed(lock: str) -> set[str]:
     """Return the names of the packages that a lock file installs on this Python."""
     lines = re.findall(r"^(\S+==.*) \\$", LOCKS[lock], re.MULTILINE)
     requirements = map(Requirement, lines)
-    return {each.name for each in requirements if not each.marker or each.marker.evaluate(python)}
+    return {each.name for each in requirements if not each.marker or each.marker.evaluate()}
 
 
 def test_every_dependency_is_locked_at_a_declared_version() -> None:
@@ -48,9 +48,7 @@ def test_the_tests_use_the_bundled_dependency_versions() -> None:
 
 
 def test_locks_that_are_installed_concurrently_share_no_package() -> None:
-    for minor in range(11, 15):
-        python = {"python_version": f"3.{minor}", "python_full_version": f"3.{minor}.0"}
-        assert not installed("runtime", python) & installed("tests", python)
+    assert not installed("runtime") & installed("tests")
 
 
 @pytest.mark.parametrize("lock", sorted(LOCKS))

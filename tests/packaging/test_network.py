@@ -33,7 +33,7 @@ def unresponsive_index(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socke
 def install(directory: Path) -> str:
     """Download the dependencies, which must fail, and return the error message."""
     with pytest.raises(build_zipapp.BuildError) as failure:
-        build_zipapp.download(Path(sys.executable), directory, "linux", "x86_64", ("3.11",))
+        build_zipapp.download(Path(sys.executable), directory, "linux", "x86_64")
     return str(failure.value)
 
 

@@ -1,4 +1,4 @@
-"""Under an old Python, the built file runs a supported one or says that it needs one."""
+"""Under another Python, the built file runs the supported one or says that it needs one."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.interpreters import find_python
+from tests.packaging.interpreters import TOO_NEW, TOO_OLD, find_python
 from tests.support.packaging.built_file import PYTHON
 
 pytestmark = pytest.mark.extended
 
 
-@pytest.fixture(scope="module")
-def other():
-    return find_python("3.10")
+@pytest.fixture(scope="module", params=[TOO_OLD, TOO_NEW])
+def other(request):
+    return find_python(request.param)
 
 
 @pytest.fixture(scope="module")
@@ -70,5 +70,5 @@ def test_without_the_right_interpreter_it_is_named(other, start, tmp_path, line)
     script(tmp_path, f'exec {PYTHON} "$@"')
     result = start(other, "--version")
     assert (result.returncode, result.stdout, result.stderr.count("\n")) == (1, "", 1)
-    assert "; found no such Python: install one" in result.stderr
+    assert "; found no such Python: install python3.14" in result.stderr
     assert "build_zipapp.py --standalone" in result.stderr

@@ -6,6 +6,7 @@ import os
 import shutil
 import ssl
 import subprocess
+import sys
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -14,7 +15,7 @@ import pytest
 
 from anchor.client import Client
 from anchor.security import pki_directory
-from tests.packaging.interpreters import SUPPORTED, find_python
+from tests.packaging.interpreters import SUPPORTED, TOO_NEW, find_python
 from tests.support.client.fakes import error_of
 from tests.support.cluster.processes import Cluster, bootstrap_single_node
 from tests.support.packaging.built_file import ROOT
@@ -27,7 +28,7 @@ pytestmark = [
     ),
 ]
 
-# No certificate has a key usage, which Python 3.13 demands by default.
+# No certificate has a key usage, which Python demands by default.
 CREATE = """
 new() { name=$1; shift; openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
     -subj /CN=$name -keyout $name.key "$@"; }
@@ -110,16 +111,15 @@ def endpoint(directory):
         cluster.kill_all()
 
 
-@pytest.mark.parametrize("version", SUPPORTED)
+@pytest.mark.parametrize("version", [SUPPORTED, TOO_NEW])
 def test_both_clients_accept_the_root_and_the_intermediate(version, directory, endpoint):
     done = run(directory, find_python(version), "-c", CLIENT, endpoint)
     assert done.stdout == "b'root.crt'\nb'issuing.crt'\n", done.stderr
 
 
-@pytest.mark.parametrize("version", SUPPORTED)
-def test_a_separate_peer_ca_is_recognized(version, directory):
+def test_a_separate_peer_ca_is_recognized(directory):
     """That needs the verified chain, for which Python has no stable interface."""
-    done = run(directory, find_python(version), "-c", NODE)
+    done = run(directory, sys.executable, "-c", NODE)
     assert done.stdout.startswith("loaded\n"), done.stderr
     assert "its CA also signs for clients" in done.stderr
 
@@ -148,11 +148,10 @@ def api_server(directory, certificate):
             server.shutdown()
 
 
-@pytest.mark.parametrize("version", SUPPORTED)
-def test_the_charts_job_accepts_them(version, directory, tmp_path):
+def test_the_charts_job_accepts_them(directory, tmp_path):
     """It reads a Secret that is not its own, and stops there."""
     (tmp_path / "token").write_text("of the job")
-    job = find_python(version), ROOT / "examples/helm/files/certify.py"
+    job = sys.executable, ROOT / "examples/helm/files/certify.py"
     with api_server(directory, "chain.crt") as url:
         for ca in ("root.crt", "issuing.crt"):
             shutil.copy(directory / ca, tmp_path / "ca.crt")

@@ -212,7 +212,7 @@ def test_another_interpreter_or_platform_gets_a_one_line_error(
         command, env=bare_environment | {"PATH": ""}, capture_output=True, text=True, check=False
     )
     assert (result.returncode, result.stderr.count("\n")) == (1, 1)
-    needs = r"anchor.pyz needs CPython 3.11 to 3.14 on linux \w+ with glibc 2.28 or later"
+    needs = r"anchor.pyz needs CPython 3.14 on linux \w+ with glibc 2.28 or later"
     assert re.match(f"{needs}; this is {has}", result.stderr)
     assert list(Path(bare_environment["TMPDIR"]).iterdir()) == []
 

@@ -24,7 +24,7 @@ pytestmark = [
 def python(tmp_path_factory):
     packages = "wine64", "libwine", "libz-mingw-w64", "libunwind8"
     usr = debian.require_packages("bookworm", *packages).resolve() / "usr"
-    windows = conda.require_package("python=3.12", platform="win-64").parent
+    windows = conda.require_package("python=3.14", platform="win-64").parent
     prefix = tmp_path_factory.mktemp("wine")
     (system := prefix / "drive_c/windows/system32").mkdir(parents=True)
     shutil.copy(usr / "x86_64-w64-mingw32/lib/zlib1.dll", system)

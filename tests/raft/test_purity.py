@@ -14,7 +14,7 @@ SOURCES = [*sorted(Path(anchor.raft.__file__).parent.glob("*.py")), Path(protoco
 ALLOWED = {
     "__future__", "bisect", "collections", "dataclasses", "enum", "functools", "heapq",
     "itertools", "json", "math", "operator", "random", "struct", "types", "typing",
-    "typing_extensions", "contextlib", "abc",
+    "contextlib", "abc",
 }  # fmt: skip
 
 

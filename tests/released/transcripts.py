@@ -15,9 +15,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
-Json: TypeAlias = Any  # what json.loads gives
+type Json = Any  # what json.loads gives
 
 INDEXES = {"mod_index", "create_index", "ETag"}
 

@@ -69,7 +69,7 @@ def test_a_foreign_ca_keeps_its_own_key_identifier() -> None:
 def test_a_python_without_x25519_falls_back_to_p256(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Debian 12's Python is one. X25519 clients then need one more round trip."""
+    """X25519 clients then need one more round trip."""
     original = ssl.SSLContext.set_ecdh_curve
 
     def set_curve(context: ssl.SSLContext, name: str) -> None:

@@ -190,7 +190,7 @@ def test_any_header_gets_a_rejection_and_no_other_error(name, value):
 @given(st.sampled_from(["iss", "aud", "sub", "iat", "exp", "nbf", "jti", "groups"]), JSON)
 def test_any_signed_claim_identifies_a_user_of_the_issuer_or_is_rejected(name, value):
     claims = jwt.decode(CORP.token(), options={"verify_signature": False}) | {name: value}
-    token = jwt.api_jws.encode(json.dumps(claims).encode(), CORP.private_key, "ES256")
+    token = jwt.api_jws.encode(json.dumps(claims).encode(), CORP.signing_key)
     caller = caller_of(trusting(CORP.record()), token)
     assert caller.rejection or caller.name == "corp:ann"
 

@@ -11,7 +11,7 @@ Every event is scheduled on one ``Scheduler``, which is the only clock. Each act
 ``random.Random``, seeded from the run's seed and the actor's name. A seed therefore determines the
 history on any machine, and removing one fault or client does not change the random choices of the
 others. The last output line has a checksum of all events. It is the same for the same seeds in any
-process, and on any Python that ``python3.x -m tests --environment`` supports.
+process.
 
 The simulation runs the real Raft core (``anchor.raft``), the real state machine (``anchor.fsm``),
 and the real code between core, log, network and clients: the replica, the write and read queues,

@@ -1,7 +1,6 @@
 """Runs many seeds in parallel processes.
 
-This is separate from ``__main__.py``, which spawned workers (the default on macOS and from Python
-3.14) cannot import.
+This is separate from ``__main__.py``, which spawned workers cannot import.
 """
 
 from __future__ import annotations

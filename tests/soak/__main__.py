@@ -88,7 +88,7 @@ def soak_pairs(directory: Path, arguments: argparse.Namespace, seconds: float) -
         results.append(Totals())
         try:
             witness.soak(name, directory / name, kind, schedules[-1], results[-1])
-        except (Exception, pytest.fail.Exception):  # noqa: BLE001 - the other kinds still run
+        except Exception, pytest.fail.Exception:  # noqa: BLE001 - the other kinds still run
             traceback.print_exc()
             results[-1].failures += 1
     return report(results, None, time.monotonic() - began, directory)

@@ -18,7 +18,6 @@ from anchor.storage.log import stable
 from anchor.storage.log.stable import DIRECTORY_FORMAT
 from tests.support.storage import old_formats
 from tests.support.storage.builders import NODE_ID, configuration, opened
-from tests.support.unpacking import unpack
 
 # The protocol of each archived directory, and the digest of its state after the whole log.
 STORED = {
@@ -36,7 +35,7 @@ def test_directory_of_every_past_format_is_read_completely(
     protocol_version, digest = STORED[format_version]
     members = configuration("node1", "node2", "node3")
     with tarfile.open(old_formats.archive(format_version)) as packed:
-        unpack(packed, tmp_path)
+        packed.extractall(tmp_path, filter="data")
     with opened(tmp_path / NODE_ID) as directory:
         assert directory.identity.format_version == format_version
         assert directory.identity.node_id == NODE_ID

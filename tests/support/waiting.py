@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 READY_SECONDS = 240.0  # only a hang exceeds this, however busy the machine is
 POLL_SECONDS = 0.05  # polling three nodes costs a few ms of CPU
 MAX_POLL_SECONDS = 0.15
 
 
-def eventually(
+def eventually[T](
     description: str,
     poll: Callable[[], T | None],
     seconds: float = READY_SECONDS,
@@ -35,7 +32,7 @@ def eventually(
         (sleep or time.sleep)(usual if poll_seconds is None else poll_seconds)
 
 
-def run_until(poll: Callable[[], T | None], seconds: float = 60.0) -> T:
+def run_until[T](poll: Callable[[], T | None], seconds: float = 60.0) -> T:
     """Call ``eventually`` for a condition that the greenlets of this thread bring about."""
     import gevent  # noqa: PLC0415 - see the module's docstring
 

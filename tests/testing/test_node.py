@@ -167,7 +167,7 @@ def test_an_installed_tool_is_found_behind_another_projects_anchor(tmp_path):
         root = tmp_path / "tools" / name  # as uv and pipx lay it out
         for each in (
             root / "bin",
-            root / "lib/python3.11/site-packages" / package,
+            root / "lib/python3.14/site-packages" / package,
             tmp_path / name,
         ):
             each.mkdir(parents=True)

@@ -124,7 +124,7 @@ def _write_some(nodes: Sequence[NodeProcess], writes: int, name: str) -> None:
 def _is_written(node: NodeProcess, path: str) -> bool:
     try:
         return node.request("PUT", path, b"value", timeout=TIMEOUT_SECONDS)[0] == 200
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return False
 
 

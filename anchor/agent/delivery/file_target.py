@@ -151,7 +151,7 @@ class FileTarget:
                 self._run_check(subject, content)
             if self.command.words:
                 self.journal.owe_reload()
-        except (OSError, DeliveryError):
+        except OSError, DeliveryError:
             self.journal.restore()
             raise
 

@@ -14,7 +14,7 @@ import shutil
 import stat
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.agent.delivery.target import DeliveryError
 from anchor.conventions.files import MAX_WRITTEN_BYTES, read_bytes
@@ -26,7 +26,7 @@ from anchor.system import fsync
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-Content: TypeAlias = bytes | dict[str, bytes]
+type Content = bytes | dict[str, bytes]
 """That of a file, or those of a directory's files by their relative paths."""
 
 PRIVATE = 0o600
@@ -226,7 +226,7 @@ def _parents_below(root: Path, path: Path) -> list[Path]:
 def _status_of(path: Path) -> os.stat_result | None:
     try:
         status = path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return status if stat.S_ISREG(status.st_mode) else None
 

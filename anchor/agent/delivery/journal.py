@@ -152,7 +152,7 @@ class Journal:
                 for name, saved in fields["previous"].items()
             }
             self._state = _State(**fields | {"previous": previous})
-        except (ValueError, LookupError, TypeError, AttributeError):
+        except ValueError, LookupError, TypeError, AttributeError:
             reason = "is damaged; remove it, and reload the program yourself"
             raise DeliveryError(f"{self._file.path} {reason}") from None
 

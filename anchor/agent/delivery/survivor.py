@@ -54,7 +54,7 @@ class RevisionRecord:
         """Record a revision. If that fails, as on a full disk, the revision becomes unknown."""
         try:
             self._file.write({}, revision=revision)
-        except (OSError, fallback.CacheError):
+        except OSError, fallback.CacheError:
             self.remove()
 
     def remove(self) -> None:

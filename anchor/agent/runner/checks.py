@@ -130,8 +130,7 @@ def _get(text: str, deadline: float) -> None:
             sock.start_tls(_trust(), host)
         sock.sendall(b"\r\n".join((*head, b"", b"")))
         response = connection.getresponse()
-        # Many servers send no close_notify, which is no SSLEOFError in Debian 12's Python.
-        with contextlib.suppress(ssl.SSLError):
+        with contextlib.suppress(ssl.SSLError):  # many servers send no close_notify
             response.read(_MAX_BODY_BYTES)
     if response.status // 100 != 2:
         hint = ", and follows no redirect" if response.status // 100 == 3 else ""

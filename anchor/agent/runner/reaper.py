@@ -59,7 +59,7 @@ def prctl(option: int, value: int | bytes) -> bool:
 
         argument = ctypes.c_ulong(value) if isinstance(value, int) else value
         return not ctypes.CDLL(None).prctl(option, argument, *[ctypes.c_ulong(0)] * 3)
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return False
 
 
@@ -85,7 +85,7 @@ def signal_group(group: int, number: int) -> bool:
     """Signal a process group; return False if it has no process that we may signal."""
     try:
         os.killpg(group, number)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return False
     return True
 
@@ -202,7 +202,7 @@ class Descendants:
                 members.add(pid)
                 group = os.getpgid(pid)
                 yield -group if group in members or _is_abandoned(group) else pid
-            except (OSError, IndexError):  # it has been reaped
+            except OSError, IndexError:  # it has been reaped
                 continue
             pending += children_of(process)
 
@@ -219,7 +219,7 @@ def _is_abandoned(group: int) -> bool:
 def _send(target: int, number: int) -> None:
     try:
         os.kill(target, number)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         pass
 
 

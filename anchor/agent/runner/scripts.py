@@ -89,7 +89,7 @@ class ForegroundCommand(NamedTuple):
     def _signal(self, number: int) -> bool:
         try:
             os.kill(int(self.process), number)
-        except (ProcessLookupError, PermissionError):
+        except ProcessLookupError, PermissionError:
             return False
         return True
 

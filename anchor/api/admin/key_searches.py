@@ -12,7 +12,7 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 import gevent
 
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 WAIT_SECONDS = 2.0
 _MAX_PERMISSION_SETS = 8
 
-_Ranges: TypeAlias = "tuple[KeyRange, ...]"
-_Found: TypeAlias = "tuple[dict[str, Any], Sequence[KeyRange]]"
+type _Ranges = tuple[KeyRange, ...]
+type _Found = tuple[dict[str, Any], Sequence[KeyRange]]
 """A search's result, and the keys on which it depends."""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter, defaultdict
 from contextlib import closing
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.api.kv.service_states import StateReader, key_ranges
 from anchor.conventions import instances
@@ -33,7 +33,7 @@ _TIMEOUT_SECONDS = 2.0
 _PREFIX = instances.PREFIX.encode()
 _RANGES = key_ranges(_PREFIX)
 
-Counts: TypeAlias = dict[str, Counter[str]]
+type Counts = dict[str, Counter[str]]
 """By service and state, problems first. ``OTHERS`` sums the services beyond ``MAX_SERVICES``."""
 
 

@@ -11,7 +11,7 @@ permissions apply to all revisions.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.api.auth.authorized_watches import delegate
 from anchor.event_loop.yielding import Yielder
@@ -40,12 +40,10 @@ if TYPE_CHECKING:
     from anchor.node.reads.queries import Reads
     from anchor.node.reads.scanner import Cursor
 
-    _Ranges = tuple[KeyRange, ...]
+    type _Ranges = tuple[KeyRange, ...]
 else:
     Reads = object  # Nothing is inherited, so a method without a wrapper cannot be called.
 
-_T = TypeVar("_T")
-_Stream = TypeVar("_Stream", "BackupStream", "EntryStream")
 
 BY_TRANSACTION = ", which this transaction requires"
 
@@ -216,7 +214,9 @@ class AuthorizedReads(Reads):
             yield key
 
 
-def _open_authorized(check: Callable[[], None], open_stream: Callable[[], _Stream]) -> _Stream:
+def _open_authorized[Stream: (BackupStream, EntryStream)](
+    check: Callable[[], None], open_stream: Callable[[], Stream]
+) -> Stream:
     """Open a download, and authorize it before and after its wait for the latest state."""
     check()
     stream = open_stream()
@@ -228,11 +228,11 @@ def _open_authorized(check: Callable[[], None], open_stream: Callable[[], _Strea
     return stream
 
 
-def read_history(
+def read_history[T](
     authorizer: Authorizer,
     request: HistoryRequest,
-    read: Callable[[HistoryRequest], HistoryPage[_T]],
-) -> HistoryPage[_T]:
+    read: Callable[[HistoryRequest], HistoryPage[T]],
+) -> HistoryPage[T]:
     """Call ``read``, and again if permissions have changed meanwhile; raises NodeError."""
     page, allowed = _read_allowed(
         lambda: _allowed_ranges(authorizer, request.key_ranges, narrow=request.readable_only),
@@ -241,7 +241,7 @@ def read_history(
     return page._replace(restricted=allowed != request.key_ranges)
 
 
-def read_keys(authorizer: Authorizer, query: ListQuery, read: Callable[[ListQuery], _T]) -> _T:
+def read_keys[T](authorizer: Authorizer, query: ListQuery, read: Callable[[ListQuery], T]) -> T:
     """Call ``read``, and again if permissions have changed meanwhile; raises NodeError."""
     narrow = query.within is not None
     requested = (prefix_range(query.prefix),) if query.within is None else query.within
@@ -251,9 +251,9 @@ def read_keys(authorizer: Authorizer, query: ListQuery, read: Callable[[ListQuer
     )[0]
 
 
-def _read_allowed(
-    find_allowed: Callable[[], _Ranges], read: Callable[[_Ranges], _T]
-) -> tuple[_T, _Ranges]:
+def _read_allowed[T](
+    find_allowed: Callable[[], _Ranges], read: Callable[[_Ranges], T]
+) -> tuple[T, _Ranges]:
     allowed = find_allowed()
     while True:
         page = read(allowed)

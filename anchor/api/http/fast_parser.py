@@ -4,15 +4,13 @@ It is deliberately strict: any unusual request is left to Gunicorn's parser, whi
 errors. It must never accept a request that Gunicorn's parser would reject.
 
 The regular expressions use possessive quantifiers, so they examine each byte once whatever the
-input. Repeated groups are atomic instead, because possessive groups match incorrectly before Python
-3.11.5.
+input.
 """
 
 from __future__ import annotations
 
 import re
 from binascii import unhexlify
-from typing import TypeAlias
 
 from anchor.api.http.key_json import wants_json
 from anchor.api.http.request_headers import (
@@ -112,13 +110,13 @@ class IncompleteError(Exception):
     """The request head is incomplete, and may still turn out to be acceptable."""
 
 
-RequestHead: TypeAlias = "tuple[bytes, bytes, HeaderValues, int, int, bool, bytes | None, str]"
+type RequestHead = tuple[bytes, bytes, HeaderValues, int, int, bool, bytes | None, str]
 """A parsed head: method, target, options, body length, head length, whether to close the connection
 after the response, the bearer token, if any, and the message for the history.
 """
 
 # Parsed headers: options, body length, whether to close the connection, token and message.
-_Headers: TypeAlias = "tuple[HeaderValues, int | None, bool, bytes | None, str]"
+type _Headers = tuple[HeaderValues, int | None, bool, bytes | None, str]
 
 
 def parse_head(buffer: bytes, max_body_bytes: int) -> RequestHead | None:

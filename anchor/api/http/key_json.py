@@ -80,5 +80,5 @@ def text_to_bytes(text: str, encoding: str | None) -> bytes:
         raise bad_request("an encoding is utf-8 or base64")
     try:
         return a2b_base64(text, strict_mode=True)
-    except (NotBase64, ValueError):
+    except NotBase64, ValueError:
         raise bad_request("the text is not valid base64") from None

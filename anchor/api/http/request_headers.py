@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from anchor.fsm import Condition
@@ -40,5 +40,5 @@ class WriteConditions(NamedTuple):
     key_digest: bytes | None  # of the idempotency key
 
 
-HeaderValues: TypeAlias = "tuple[bytes | None, bool, ConditionHeaders | WriteConditions | None]"
+type HeaderValues = tuple[bytes | None, bool, ConditionHeaders | WriteConditions | None]
 """``RequestHeaders`` as a cheaper plain tuple, in which session headers may already be parsed."""

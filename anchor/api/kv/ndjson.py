@@ -20,7 +20,7 @@ import codecs
 import json
 from binascii import b2a_base64
 from json.encoder import encode_basestring
-from typing import TYPE_CHECKING, TypeAlias, cast
+from typing import TYPE_CHECKING, cast
 
 from anchor.api.http.key_json import encode_utf8, text_to_bytes
 from anchor.api.http.responses import Problem, bad_request, value_too_large
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
     from anchor.api.limits import Limits
 
-_Pairs: TypeAlias = tuple[tuple[str, object], ...]
+type _Pairs = tuple[tuple[str, object], ...]
 
 _EXPECTED_FORMS = (
     'it is not {"key", "value"} or {"delete"}, perhaps with "key_encoding" and "encoding"'
@@ -153,7 +153,7 @@ def _parse_all(block: bytes, maybe_yield: Callable[[], object]) -> list[_Pairs] 
         if len(block) > _UNCHECKED_BYTES:
             check_json_limits(block, MAX_JSON_DEPTH, MAX_JSON_VALUES, maybe_yield)
         objects: list[_Pairs] = _decode("[" + block[:-1].decode().replace("\n", ",\n") + "]")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return objects if len(objects) == lines else None
 

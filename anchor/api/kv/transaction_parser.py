@@ -39,12 +39,10 @@ from anchor.fsm import (
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from typing import TypeVar
 
     from anchor.api.limits import Limits
     from anchor.fsm import Operation
 
-    _T = TypeVar("_T")
 
 _RELATIONS = {
     "=": Relation.EQUAL,
@@ -154,9 +152,9 @@ class TransactionParser:
         return key
 
 
-def _parse_list(
-    parsed: dict[str, object], name: str, parse_element: Callable[[dict[str, object]], _T]
-) -> list[_T]:
+def _parse_list[T](
+    parsed: dict[str, object], name: str, parse_element: Callable[[dict[str, object]], T]
+) -> list[T]:
     """Parse each element of a list. A Problem is prefixed with the element's position."""
     elements = parsed.get(name, [])
     if not isinstance(elements, list):

@@ -64,7 +64,7 @@ class State(Enum):
     ON_GREENLET = auto()
 
 
-IDLE, IN_CALLBACK, ON_GREENLET = State  # Looking up a member is slow in Python 3.11.
+IDLE, IN_CALLBACK, ON_GREENLET = State  # A global is faster to look up than a member.
 
 
 @dataclass(slots=True, eq=False, repr=False)

@@ -44,7 +44,7 @@ def ages_of(descriptor: int) -> Ages:
     sock = _socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, descriptor)
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return Ages()
     finally:
         sock.detach()

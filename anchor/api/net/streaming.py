@@ -8,7 +8,7 @@ idle connection.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
 from gevent.socket import wait_read
@@ -70,11 +70,10 @@ def streaming_head(
     )
 
 
-_T = TypeVar("_T")
 _POLL_SECONDS = 0.2
 
 
-def run_while_connected(sock: socket.socket | None, function: Callable[[], _T]) -> _T | None:
+def run_while_connected[T](sock: socket.socket | None, function: Callable[[], T]) -> T | None:
     """Return the function's result, or kill it and return None if the client disconnects first."""
     task = spawn_with_context(function)
     tasks: list[gevent.Greenlet[..., Any]] = [task]
@@ -108,14 +107,14 @@ class ChunkedBody:
     def __init__(self, chunks: Iterable[bytes], connection: Connection) -> None:
         self._chunks = chunks
         self._connection = connection
-        self._iterator: Generator[bytes, None, None] | None = None
+        self._iterator: Generator[bytes] | None = None
 
     def __iter__(self) -> Iterator[bytes]:
         """Yield each chunk after the previous one has been sent."""
         self._iterator = self._generate()
         return self._iterator
 
-    def _generate(self) -> Generator[bytes, None, None]:
+    def _generate(self) -> Generator[bytes]:
         connection = self._connection
         connection.set_reset_on_close(True)
         try:

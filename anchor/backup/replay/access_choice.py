@@ -42,7 +42,7 @@ from __future__ import annotations
 import hashlib
 import json
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.backup.locations.backups import short_id
 from anchor.backup.timelines import cluster_of
@@ -53,7 +53,7 @@ from anchor.security.users import BLOCKED, ENTERED, REMOVED, TOKEN, USER, Accoun
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-Records: TypeAlias = dict[bytes, bytes]
+type Records = dict[bytes, bytes]
 
 CHOSEN_FOR = b"old-users"
 """The record that names the last cluster whose access records a restore of an archive has chosen.

@@ -53,7 +53,7 @@ def read_known_location(directory: Path) -> KnownLocation:
             (directory / BACKUP_LOCATION_FILE).read_bytes()
         )
         newest_backups = NewestBackups(tuple(map(str, names)), float(modified_at), int(inode))
-    except (OSError, TypeError, ValueError):
+    except OSError, TypeError, ValueError:
         return KnownLocation()
     return KnownLocation(str(address), str(cluster_id), newest_backups, bool(is_replaced))
 

@@ -77,7 +77,7 @@ def upload(
                 size_bytes += len(chunk)
             if is_new:
                 _compare(actual.digest(), written.digest())
-        except (LocationError, TaskError):
+        except LocationError, TaskError:
             if is_new:
                 with contextlib.suppress(LocationError):
                     location.delete(task.name)

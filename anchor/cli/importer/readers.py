@@ -219,7 +219,7 @@ def _starts_with_keys(text: str) -> bool:
     """Return whether text starts with JSON that may hold keys, whatever the file is named."""
     try:
         first = json.JSONDecoder().raw_decode(text.lstrip())[0]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return re.match(r'[\s[]*\{\s*"(key|delete|header)"', text, re.IGNORECASE) is not None
     return isinstance(first, dict) or all(isinstance(each, dict) for each in first)
 
@@ -280,7 +280,7 @@ def _may_be_one_object(head: str) -> bool:
         return json.JSONDecoder().raw_decode(head)[1] == len(head)
     except json.JSONDecodeError as error:  # The object may continue beyond the head.
         return "\n" not in head[error.pos :]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
 
 
@@ -288,7 +288,7 @@ def _is_object_of_names(content: bytes, *, flatten: bool) -> bool:
     """Return whether JSON is one object whose members are keys, and no export or single key."""
     try:
         members = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         # The reader of JSON lines reports any other fault.
         return len(content) > MAX_BYTES and starts_with_other_names(content)
     names = {name.lower() for name in members}
@@ -346,7 +346,7 @@ def _is_json_document(text: str) -> bool:
         is_unfinished = bool(has_newline) and error.pos >= len(error.doc.rstrip())
         is_long_response = not has_newline and line.startswith('{"action"')
         return line.startswith("{") and (has_second_object or is_unfinished or is_long_response)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return isinstance(fields, dict) and is_response(fields)
 

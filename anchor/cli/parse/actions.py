@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -57,7 +57,7 @@ class CheckNodes:
     warnings: tuple[str, ...] = ()
 
 
-Variables: TypeAlias = tuple[tuple[str, str], ...]
+type Variables = tuple[tuple[str, str], ...]
 """Environment variables to set so that clients find the CA and their credentials."""
 
 DEFAULT_ENDPOINTS = ("localhost:8001",)

@@ -108,7 +108,7 @@ class ClusterSource:
         try:
             found = self._client.administer("POST", "/v3/kv/range", {**query, "serializable": True})
             return int(found.get("count", 0))
-        except (ClientError, TypeError, ValueError):
+        except ClientError, TypeError, ValueError:
             return 0
 
 

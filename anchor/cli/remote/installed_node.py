@@ -15,7 +15,7 @@ from __future__ import annotations
 import os
 import socket
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.parse.actions import RunDashboard, RunSubcommand
@@ -29,7 +29,6 @@ from anchor.security.names import ADMIN_TOKEN_FILE, find_default_directory
 if TYPE_CHECKING:
     from pathlib import Path
 
-P = TypeVar("P", RunSubcommand, RunDashboard)
 
 NO_TOKEN = (
     "the installed node needs a token, and none was given; pass --token-file with the "
@@ -41,7 +40,7 @@ _TOKEN_VARIABLES = {VARIABLES["token_file"], VARIABLES["token_command"]}
 _PROBE_SECONDS = 1.0
 
 
-def apply(plan: P) -> P:
+def apply[P: (RunSubcommand, RunDashboard)](plan: P) -> P:
     """Return the plan with the installed node's endpoint and CA, where they apply."""
     if not plan.has_default_endpoints or any(map(os.environ.get, VARIABLES.values())):
         return plan
@@ -89,6 +88,6 @@ def _is_signed_by(ca: Path, endpoint: str) -> bool:
         context = Credentials({"ca": str(ca)}).context()
         with socket.create_connection((host, port), _PROBE_SECONDS) as connection:
             context.wrap_socket(connection, server_hostname=host).close()
-    except (OSError, BadCredentials):
+    except OSError, BadCredentials:
         return False
     return True

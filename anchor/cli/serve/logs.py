@@ -92,7 +92,7 @@ def color_enabled(environ: Mapping[str, str]) -> bool:
 def _is_terminal(stream: TextIO) -> bool:
     try:
         return stream.isatty()
-    except (AttributeError, ValueError):  # missing or closed
+    except AttributeError, ValueError:  # missing or closed
         return False
 
 
@@ -112,7 +112,7 @@ class _Handler(logging.StreamHandler[TextIO]):
         try:
             self.stream.write(lines)
             self.stream.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._unreported_lines += 1
             line_writer.count_failed_stderr_line()
         else:

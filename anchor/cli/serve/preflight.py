@@ -183,7 +183,7 @@ def check_blake2() -> None:
     """Check that Python computes the digests in stored data. RHEL's refuses in FIPS mode."""
     try:
         hashlib.blake2b(digest_size=8)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise StartError(
             "this Python refuses BLAKE2, as in FIPS mode, but anchor's stored data needs it. Use "
             "the standalone file, which has its own Python (see: anchor.pyz help deploy)."

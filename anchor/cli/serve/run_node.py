@@ -217,7 +217,7 @@ def _node_starter(
         except DiskFullError as error:
             fatal(str(error), DISK_FULL_EXIT_CODE)
             raise
-        except (StorageError, TransportError):
+        except StorageError, TransportError:
             raise  # Their message tells the operator what to correct.
         except Exception:
             logging.getLogger("anchor.node").exception("the node did not start")

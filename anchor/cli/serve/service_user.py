@@ -88,7 +88,7 @@ def _installed() -> _Service | None:
     try:
         unit = aws_file.variables_in(systemd.run("systemctl", "show", properties, NAME))
         user = pwd.getpwnam(unit["User"])
-    except (StartError, KeyError):  # systemd is not running, or the unit has no permanent user
+    except StartError, KeyError:  # systemd is not running, or the unit has no permanent user
         return None
     groups = f"{unit['Group']} {unit['SupplementaryGroups']}".split()
     is_started = unit["SubState"] in {"start", "running", "auto-restart"}

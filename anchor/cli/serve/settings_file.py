@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import tomllib
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.cli.serve.systemd import read_optional
 from anchor.cli.terminal.errors import StartError
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-Setting: TypeAlias = str | int | bool | list[str]
+type Setting = str | int | bool | list[str]
 """A value in the TOML configuration file."""
 
 HEADER = """\

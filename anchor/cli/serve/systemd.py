@@ -50,7 +50,7 @@ SYSTEM = (Path("/usr"), Path("/boot"), Path("/efi"), Path("/etc"))
 STOPPED = frozenset(("inactive", "failed"))  # values of ``state``
 
 _BOOTED = Path("/run/systemd/system")  # sd_booted(3)
-_PYTHON_MINORS = (14, 13, 12, 11)  # as in build_zipapp.py
+_PYTHON = f"python3.{sys.version_info.minor}"  # the only version on which this file runs
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _USER_COMMENT = "anchor, a key-value store"  # marks the account as created by ``install``
 # The launcher advises SHIV_ROOT, which the service does not get. systemd rejects a link here.
@@ -86,21 +86,20 @@ def interpreter() -> list[str]:
     """Return the Python that the unit must name before the program, if there is such a need.
 
     Without one, the unit survives upgrades of Python, and suits both kinds of file. A plain file
-    starts with the system's ``python3``, and searches the PATH for a supported version.
+    starts with the system's ``python3``, and searches the PATH for the supported version.
     """
     if is_standalone():
         return []
     current = Path(sys.executable).resolve()
-    names = (f"python3.{minor}" for minor in _PYTHON_MINORS)
-    installed = [path for name in names if (path := _system_program(name))]
+    installed = _system_program(_PYTHON)
     if installed and _system_program("python3"):
         return []
     if is_hidden(current):
         if installed:
-            return installed[:1]
+            return [installed]
         raise StartError(
-            f"install: {current}: the service cannot access this Python; install one from 3.11 to "
-            "3.14 system-wide, or build the file with --standalone"
+            f"install: {current}: the service cannot access this Python; install {_PYTHON} "
+            "system-wide, or build the file with --standalone"
         )
     alias = current.with_name("python3")
     return [str(alias if alias.resolve() == current else current)]

@@ -24,7 +24,7 @@ def is_journal_stream(stream: TextIO, environ: Mapping[str, str]) -> bool:
         return False
     try:
         status = os.fstat(stream.fileno())
-    except (AttributeError, OSError, ValueError):  # missing, closed or not a file
+    except AttributeError, OSError, ValueError:  # missing, closed or not a file
         return False
     return environ["JOURNAL_STREAM"] == f"{status.st_dev}:{status.st_ino}"
 

@@ -125,7 +125,7 @@ def program_name(argv0: str) -> str:
         return path.name
     try:
         return f"./{path.relative_to(Path.cwd())}"
-    except (OSError, ValueError):  # the working directory was deleted, or is not a parent
+    except OSError, ValueError:  # the working directory was deleted, or is not a parent
         return str(path)
 
 

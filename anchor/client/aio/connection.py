@@ -101,7 +101,7 @@ class TimedSocket(BaseSocket):
         while rest:
             try:
                 rest = rest[self._sock.send(rest) :]
-            except (BlockingIOError, InterruptedError, ssl.SSLWantWriteError):
+            except BlockingIOError, InterruptedError, ssl.SSLWantWriteError:
                 await self._wait(EVENT_WRITE)
             except ssl.SSLWantReadError:  # a TLS key update is in progress
                 await self._wait(EVENT_READ)

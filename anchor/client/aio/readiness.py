@@ -129,7 +129,7 @@ def _select(waits: Collection[_Wait], seconds: float, *wakeups: socket.socket) -
     try:
         # Windows reports a failed attempt to connect in the third list.
         readable, writable, failed = select.select([*readers, *wakeups], writers, writers, seconds)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return [wait for wait in waits if wait.sock.fileno() < 0]
     ready = {*readable, *writable, *failed}
     return [wait for wait in waits if wait.sock in ready]

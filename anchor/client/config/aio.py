@@ -7,12 +7,11 @@ import contextlib
 import inspect
 import logging
 import math
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror
-from anchor.client.config.snapshot import K
 from anchor.client.core.awaitable import AsyncClosing
 from anchor.client.errors import ClientError
 from anchor.client.http.fork_safety import detect_fork, reset_after_fork
@@ -23,7 +22,6 @@ if TYPE_CHECKING:
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.operations import Operations
 
-T = TypeVar("T")
 
 LOOP_ENDED = (
     "its event loop has ended or canceled its tasks; open it in a loop that keeps running, or use "
@@ -82,10 +80,10 @@ class TaskRuntime:
     async def pause(self) -> None:
         await asyncio.sleep(0)
 
-    async def run_blocking(self, work: Callable[[], T]) -> T:
+    async def run_blocking[T](self, work: Callable[[], T]) -> T:
         return await asyncio.to_thread(work)
 
-    async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
+    async def call[T](self, callback: Callable[[T], object], argument: T) -> BaseException | None:
         failure = None
         try:
             if inspect.isawaitable(result := callback(argument)):
@@ -98,7 +96,7 @@ class TaskRuntime:
         return failure
 
 
-class Config(ConfigView[K], AsyncClosing):
+class Config[K: (str, bytes)](ConfigView[K], AsyncClosing):
     """See :class:`anchor.client.Config`. Load it with ``async with`` or ``await``.
 
     Callbacks run in the event loop, and may be coroutine functions. It cannot be used after a fork.

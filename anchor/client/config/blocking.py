@@ -14,13 +14,12 @@ import threading
 import time
 import weakref
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.config.follower import Callbacks, Follower, Prober
 from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
-from anchor.client.config.snapshot import K
 from anchor.client.core.callbacks import reject_async, synchronous
 from anchor.client.errors import ClientError
 from anchor.client.http.fork_safety import (
@@ -47,7 +46,7 @@ CATCH_UP_SECONDS = 1.0
 _open: dict[int, Config[Any]] = {}  # by ID, because a mapping is not hashable
 
 
-class Config(ConfigView[K], Closing):
+class Config[K: (str, bytes)](ConfigView[K], Closing):
     """The keys below a prefix, kept current by background threads. Call ``close``, or use ``with``.
 
     Any thread can read it. In a forked child it keeps itself current too.
@@ -64,16 +63,16 @@ class Config(ConfigView[K], Closing):
     ) -> None:
         super().__init__(operations)
         guard = guard or Guard(prefix, None, None, None)
-        self._credentials = credentials
+        self._credentials: Credentials | None = credentials
         reject_async(on_change, on_error)
         self._callbacks: Callbacks[K] = Callbacks(synchronous(on_change), synchronous(on_error))
-        self._runtime = ThreadRuntime(credentials)
+        self._runtime: ThreadRuntime = ThreadRuntime(credentials)
         self._mirror: Mirror[K] = Mirror(prefix, self._runtime, has_checks=guard.has_checks)
         self._guard: Guard[K] = guard
         run_sync(guard.load(operations, self._mirror))
         self._callbacks.start_at(self._mirror.visible)
-        self._is_started = False
-        self._is_deferred = is_uwsgi_parent()  # until a worker has caught up
+        self._is_started: bool = False
+        self._is_deferred: bool = is_uwsgi_parent()  # until a worker has caught up
         _open[id(self)] = self
         if not self._is_deferred:
             self._ensure_started()
@@ -186,8 +185,6 @@ call_after_fork(_continue_all_in_child)
 call_in_uwsgi_worker(_start_deferred)
 
 
-T = TypeVar("T")
-
 STOP_SECONDS = 1.0
 """How long ``stop`` waits for a thread that is in a callback or in a DNS lookup."""
 
@@ -288,10 +285,10 @@ class ThreadRuntime:
         time.sleep(_PAUSE_SECONDS)  # noqa: ASYNC251 - there is no event loop
         self._check()
 
-    async def run_blocking(self, work: Callable[[], T]) -> T:
+    async def run_blocking[T](self, work: Callable[[], T]) -> T:
         return work()
 
-    async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
+    async def call[T](self, callback: Callable[[T], object], argument: T) -> BaseException | None:
         self._check()
         try:
             callback(argument)

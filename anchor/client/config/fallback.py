@@ -16,7 +16,7 @@ import sys
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.errors import (
     BadCredentials,
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 
     from anchor.client.core.operations import Operations
 
-T = TypeVar("T")
 
 MAX_VERSIONS = 1000  # that a search of the history reads
 RESPONSE_SECONDS = 3.0  # for which a program that has a fallback waits for the cluster
@@ -87,7 +86,7 @@ def behind_error(revision: int, delivered: int) -> NoLeader:
     )
 
 
-async def search_history(
+async def search_history[T](
     operations: Operations[Any],
     prefixes: Sequence[bytes],
     revision: int,
@@ -146,7 +145,7 @@ class CacheFile:
             if fields["prefixes"] != self._prefix_names():
                 raise CacheError("it is for other prefixes; give each program its own file")
             values = {_bytes(name): _bytes(text) for name, text in fields[self.section].items()}
-        except (ValueError, LookupError, TypeError, AttributeError):
+        except ValueError, LookupError, TypeError, AttributeError:
             raise CacheError("it is damaged") from None
         return values, fields
 

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import logging
 import math
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.config.mirror import STEP_KEYS, sleep, tree_of
-from anchor.client.config.snapshot import EMPTY, ConfigUpdate, K, TreeBuilder, key_like
+from anchor.client.config.snapshot import EMPTY, ConfigUpdate, TreeBuilder, key_like
 from anchor.client.core.backoff import jittered
 from anchor.client.core.callbacks import check_callable
 from anchor.client.errors import ClientError, Compacted
@@ -213,12 +213,10 @@ class Prober:
         return clock() - self._outdated[1] >= STUCK_SECONDS
 
 
-T = TypeVar("T")
-
 _log = logging.getLogger("anchor.client")
 
 
-class Callbacks(Generic[K]):
+class Callbacks[K: (str, bytes)]:
     """Calls ``on_change`` and ``on_error``, one call at a time.
 
     Nothing is queued. When a callback returns, the next call describes the step from the snapshot
@@ -285,7 +283,9 @@ class Callbacks(Generic[K]):
             await _call(mirror, self._on_change, ConfigUpdate(previous, current, changed))
 
 
-async def _call(mirror: Mirror[K], callback: Callable[[T], object], argument: T) -> None:
+async def _call[K: (str, bytes), T](
+    mirror: Mirror[K], callback: Callable[[T], object], argument: T
+) -> None:
     if (failure := await mirror.runtime.call(callback, argument)) is not None:
         _log.error("a callback of the configuration %r failed", mirror.prefix, exc_info=failure)
 

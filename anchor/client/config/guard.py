@@ -16,12 +16,12 @@ import logging
 import math
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.config import fallback
 from anchor.client.config.follower import Follower, read_tree
 from anchor.client.config.mirror import tree_of
-from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, K, TreeBuilder
+from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, TreeBuilder
 from anchor.client.core.backoff import Delays
 from anchor.client.core.callbacks import check_callable
 from anchor.client.errors import ClientError, DecryptionError, InvalidConfig, NoLeader
@@ -43,7 +43,7 @@ _log = logging.getLogger("anchor.client")
 _STARTS_WITH = "the configuration %r starts with %s: %s"
 
 
-def _secrets(snapshot: ConfigSnapshot[K]) -> set[K]:
+def _secrets[K: (str, bytes)](snapshot: ConfigSnapshot[K]) -> set[K]:
     return {name for name, value in snapshot.items() if is_encrypted(value)}
 
 
@@ -54,7 +54,9 @@ class Decryptor:
         self._identity = Path(identity).absolute() if identity else None
         self._last: tuple[Tree, dict[bytes, bytes]] = EMPTY, {}  # a tree and its plain texts
 
-    async def decrypted(self, mirror: Mirror[K], stored: ConfigSnapshot[K]) -> ConfigSnapshot[K]:
+    async def decrypted[K: (str, bytes)](
+        self, mirror: Mirror[K], stored: ConfigSnapshot[K]
+    ) -> ConfigSnapshot[K]:
         """Return ``stored`` itself if it has no encrypted value. Raises DecryptionError."""
         tree, secrets = tree_of(stored), self._last[1].copy()
         for part in tree.changes_since(self._last[0]):
@@ -75,7 +77,7 @@ class Decryptor:
         return ConfigSnapshot(mirror.prefix, builder.tree, stored.revision)
 
 
-class Guard(Generic[K]):
+class Guard[K: (str, bytes)]:
     """Call ``load``, and then ``run`` if ``has_checks``. A fault of the cache is only a warning."""
 
     def __init__(

@@ -12,10 +12,10 @@ import math
 import threading
 from collections import deque
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.client.clock import clock
-from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, K
+from anchor.client.config.snapshot import EMPTY, ConfigSnapshot
 from anchor.client.errors import BadCredentials, ConfigTimeout
 from anchor.client.http.arguments import check_seconds, to_bytes, to_revision
 from anchor.client.http.responses import is_transient
@@ -34,7 +34,7 @@ MIN_WAIT_SECONDS, MAX_WAIT_SECONDS = 0.02, 1.0
 MAX_PENDING_READS = 64
 
 
-class Mirror(Generic[K]):
+class Mirror[K: (str, bytes)]:
     """The state that the coroutines of a configuration share with its readers; thread-safe."""
 
     def __init__(self, prefix: K, runtime: Runtime, *, has_checks: bool = False) -> None:
@@ -192,7 +192,7 @@ class Mirror(Generic[K]):
         )
 
 
-def tree_of(snapshot: ConfigSnapshot[K]) -> Tree:
+def tree_of[K: (str, bytes)](snapshot: ConfigSnapshot[K]) -> Tree:
     """Return the tree of a snapshot, which is not part of its public interface."""
     return snapshot._tree  # noqa: SLF001 - see the docstring
 
@@ -200,8 +200,6 @@ def tree_of(snapshot: ConfigSnapshot[K]) -> Tree:
 def _is_permanent(error: ClientError) -> bool:
     return isinstance(error, BadCredentials) or not is_transient(error)
 
-
-T = TypeVar("T")
 
 STEP_KEYS = 1000
 """A loop over keys calls ``Runtime.pause`` after this many."""
@@ -219,10 +217,10 @@ class Runtime(Protocol):
     async def pause(self) -> None:
         """Let other tasks or greenlets run."""
 
-    async def run_blocking(self, work: Callable[[], T]) -> T:
+    async def run_blocking[T](self, work: Callable[[], T]) -> T:
         """Return the result of a function that waits for a disk."""
 
-    async def call(self, callback: Callable[[T], object], argument: T) -> BaseException | None:
+    async def call[T](self, callback: Callable[[T], object], argument: T) -> BaseException | None:
         """Run an application's callback to its end, and return its exception, if any."""
 
 
@@ -249,7 +247,7 @@ def _calling_instruction() -> object:
     return frame and (id(frame), frame.f_code, frame.f_lasti)
 
 
-class ConfigView(Mapping[K, bytes]):
+class ConfigView[K: (str, bytes)](Mapping[K, bytes]):
     """A mapping that reads from the newest snapshot of a mirror. Reading never waits."""
 
     _mirror: Mirror[K]

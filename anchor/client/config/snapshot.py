@@ -5,22 +5,20 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-K = TypeVar("K", str, bytes)
 
-
-def key_like(prefix: K, key: bytes) -> K:
+def key_like[K: (str, bytes)](prefix: K, key: bytes) -> K:
     """Return the key in the type of the prefix. Bytes that are not UTF-8 become surrogates."""
     if isinstance(prefix, str):
         return key.decode(errors="surrogateescape")
     return key
 
 
-class ConfigSnapshot(Mapping[K, bytes]):
+class ConfigSnapshot[K: (str, bytes)](Mapping[K, bytes]):
     """The keys below a prefix at one revision, in key order. It never changes.
 
     Lookups accept ``str`` and ``bytes``. Iteration yields keys in the type of the prefix.
@@ -68,7 +66,7 @@ def _encoded(key: object) -> object:
 
 
 @dataclass(frozen=True)
-class ConfigUpdate(Generic[K]):
+class ConfigUpdate[K: (str, bytes)]:
     """The argument of ``on_change``: the step from ``previous`` to ``current``.
 
     ``changed`` has the new value of each key that differs, or None if the key was deleted.
@@ -81,7 +79,7 @@ class ConfigUpdate(Generic[K]):
 
 MAX_LEAF_KEYS = 512
 
-Record: TypeAlias = tuple[bytes, int, bool]
+type Record = tuple[bytes, int, bool]
 """A value, its ``mod_revision``, and whether it is known to expire."""
 
 

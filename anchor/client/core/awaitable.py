@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Coroutine
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 if TYPE_CHECKING:
     from collections.abc import Generator
-
-T = TypeVar("T", bound=AbstractAsyncContextManager[Any, None])
 
 
 class AwaitsToSelf:
@@ -35,7 +33,7 @@ class AsyncClosing(AwaitsToSelf):
         raise NotImplementedError
 
 
-class ContextCoroutine(Coroutine[Any, Any, T]):
+class ContextCoroutine[T: AbstractAsyncContextManager[Any, None]](Coroutine[Any, Any, T]):
     """A coroutine whose result is a context manager, which ``async with`` awaits and enters.
 
     It implements the whole coroutine protocol, because ``asyncio.create_task`` requires that.

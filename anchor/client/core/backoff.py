@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import random
 import time
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
 from anchor.client.errors import ClientError
@@ -27,7 +27,6 @@ OVERLOAD_SECONDS = (0.5, 2.0)
 OUTAGE_SECONDS = (1.0, 2.0)
 """The same after a whole call has failed, including its retries."""
 
-_T = TypeVar("_T")
 _RNG = random.SystemRandom()  # Applications may seed the global generator, or fork.
 
 
@@ -61,13 +60,13 @@ class Delays:
         self._bound = self._first_seconds
 
 
-def retry(
-    action: Callable[[], _T],
+def retry[T](
+    action: Callable[[], T],
     is_retryable: Callable[[ClientError], bool],
     report: Callable[[ClientError], object] | None = None,
     *,
     until: float = math.inf,
-) -> _T:
+) -> T:
     """Wait out an outage: call ``action`` until it succeeds, and report only its first error.
 
     Raises an error that is not retryable, or that occurs after the deadline ``until``.

@@ -5,12 +5,10 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, ParamSpec
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
-
-P = ParamSpec("P")
 
 
 def check_callable(callback: object, name: str) -> None:
@@ -19,7 +17,7 @@ def check_callable(callback: object, name: str) -> None:
         raise TypeError(f"{name} must be a function or None, not {type(callback).__name__}")
 
 
-def synchronous(callback: Callable[P, object] | None) -> Callable[P, object] | None:
+def synchronous[**P](callback: Callable[P, object] | None) -> Callable[P, object] | None:
     """Return an optional callback for the blocking client, which runs a coroutine that it returns.
 
     The coroutine becomes a task of the event loop that runs now, because it may use that loop's
@@ -44,7 +42,7 @@ def synchronous(callback: Callable[P, object] | None) -> Callable[P, object] | N
 def _running_loop() -> AbstractEventLoop | None:
     try:
         loop: AbstractEventLoop = sys.modules["asyncio"].get_running_loop()
-    except (KeyError, AttributeError, RuntimeError):  # not imported yet, or not running
+    except KeyError, AttributeError, RuntimeError:  # not imported yet, or not running
         return None
     return loop
 

@@ -23,7 +23,7 @@ from __future__ import annotations
 import json
 import math
 from collections import deque
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 from urllib.parse import urlencode
 
 from anchor.client.clock import clock
@@ -49,16 +49,13 @@ TOKEN_CHECK_SECONDS = 4.0
 _UNLIMITED = TimeBudget.start(math.inf)
 
 
-T_co = TypeVar("T_co", covariant=True)
-
-
-class EventSource(Protocol[T_co]):
+class EventSource[T](Protocol):
     """An unbounded source of events: :class:`ResumingWatch` or an election's observer."""
 
     async def start(self) -> None:
         """Start the source. Call it once, before ``next``."""
 
-    async def next(self) -> T_co | None:
+    async def next(self) -> T | None:
         """Wait for the next event; return None after ``close``."""
 
     def close(self) -> None:

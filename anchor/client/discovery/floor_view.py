@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.config.follower import RETRY_SECONDS
-from anchor.client.config.mirror import sleep
+from anchor.client.config.mirror import ConfigView, sleep
 from anchor.client.core.backoff import jittered
-from anchor.client.discovery.handles import BaseService, ConfigT
+from anchor.client.discovery.handles import BaseService
 from anchor.client.discovery.listing import if_permitted, read_listing
 from anchor.client.discovery.manager import log
 from anchor.client.errors import ClientError
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from anchor.conventions.instances import Instance
 
 
-class BaseFloorService(BaseService[ConfigT]):
+class BaseFloorService[ConfigT: ConfigView[bytes]](BaseService[ConfigT]):
     """A subclass calls ``_start`` once, and ``_refresh`` from ``_report``, one call at a time."""
 
     def __init__(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import warnings
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.config.mirror import ConfigView, tree_of
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from anchor.client.errors import ClientError
     from anchor.conventions.instances import Instance
 
-ConfigT = TypeVar("ConfigT", bound=ConfigView[bytes])
 
 TTL_SECONDS = instance_states.TTL_SECONDS
 CLOSED = "the registration was closed"
@@ -199,7 +198,7 @@ def _directory(prefix: object, service: object) -> str:
     return instances.service_prefix(prefix, service)
 
 
-class BaseService(Generic[ConfigT]):
+class BaseService[ConfigT: ConfigView[bytes]]:
     """The instances of the service ``name``, parsed from a configuration of its keys."""
 
     def __init__(

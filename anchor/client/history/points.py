@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta
-from typing import TypeAlias
 
 from anchor.client.http.arguments import to_revision, wrong_type
 from anchor.conventions.points import MAX_LENGTH, Point, point_of
 
-PointLike: TypeAlias = int | str | datetime | timedelta | Point
+type PointLike = int | str | datetime | timedelta | Point
 
 
 def to_point(value: object, name: str) -> Point:

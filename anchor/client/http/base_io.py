@@ -6,7 +6,7 @@ import contextlib
 import http.client
 import math
 import socket
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from anchor.client.clock import clock
 from anchor.client.errors import Unreachable
@@ -24,8 +24,6 @@ QUIET_SECONDS = 3.0
 RECHECK_SECONDS = 0.5
 
 _LAST_READ_SECONDS = 0.05  # for data that has arrived during that call
-
-S_co = TypeVar("S_co", bound="BaseSocket", covariant=True)
 
 
 class BaseSocket:
@@ -111,7 +109,7 @@ class Stream:
         self._connection.close()
 
 
-class BaseConnection(Generic[S_co]):
+class BaseConnection[S: BaseSocket]:
     """See :class:`anchor.client.http.connections.Connection`."""
 
     _make_stream = Stream
@@ -119,12 +117,12 @@ class BaseConnection(Generic[S_co]):
     def __init__(
         self,
         endpoint: str,
-        sock: S_co,
+        sock: S,
         auth_headers: Mapping[str, str],
         token: ConnectionToken | None = None,
     ) -> None:
         self.endpoint = endpoint
-        self.timed = sock
+        self.timed: Final = sock
         self.auth_headers = auth_headers  # the Authorization header, if any
         self.token = token
         self.received = bytearray()  # not yet parsed

@@ -20,7 +20,7 @@ import ipaddress
 import os
 import ssl
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.client.errors import BadCredentials, TokenCommandNotRunnable
 from anchor.client.http.connections import READINESS, NotSent, connecting, exchange_error, io_errors
@@ -38,10 +38,8 @@ if TYPE_CHECKING:
     from anchor.client.http.connections import Connection
     from anchor.client.http.token_file import ConnectionToken
 
-S = TypeVar("S")
-C = TypeVar("C", bound="Connection")
-StrPath: TypeAlias = "str | os.PathLike[str]"
-Authorization: TypeAlias = "tuple[dict[str, str], ConnectionToken | None]"
+type StrPath = str | os.PathLike[str]
+type Authorization = tuple[dict[str, str], ConnectionToken | None]
 """The Authorization header, if any, and its token if that comes from a file or a command."""
 
 VARIABLES = {
@@ -132,10 +130,9 @@ class Credentials:
         except (ssl.SSLError, OSError) as error:
             raise _credentials_error(self._ca_file, error, "is not a PEM certificate") from None
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        # Debian 12's Python sets this option, with which a truncated response looks complete.
-        context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
+        context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF  # a truncated response would look complete
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes and curl do
-        # Python 3.13 sets this flag, which rejects the CA of a plain `openssl req -x509`.
+        # Python sets this flag, which rejects the CA of a plain `openssl req -x509`.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         context.set_alpn_protocols(["http/1.1"])
         certificate, key = self._cert_and_key
@@ -215,7 +212,7 @@ def find_credentials(
     return tuple(dict.fromkeys(map(credentials.resolve, endpoints))), credentials
 
 
-async def open_connection(
+async def open_connection[S, C: "Connection"](
     endpoint: str,
     credentials: Credentials | None,
     open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],
@@ -249,7 +246,7 @@ async def _is_ready(endpoint: str, connection: Connection, deadline: float) -> b
     return response.status < 500  # A proxy may demand a token even for this route.
 
 
-async def _open(
+async def _open[S](
     endpoint: str,
     credentials: Credentials | None,
     open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],

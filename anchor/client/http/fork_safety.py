@@ -82,17 +82,9 @@ def is_uwsgi_parent() -> bool:
 
 def prepare_for_threads() -> None:
     """Call this before starting a background thread. It warns about unsafe options of uWSGI."""
-    if not _IS_UWSGI:
-        return
-    import warnings  # noqa: PLC0415 - only needed under uWSGI
-
-    if not _uwsgi.has_threads:
-        message = (
-            "uWSGI stops anchor's threads between requests, so configurations and services fall "
-            "behind, and locks and registrations expire; start uWSGI with --enable-threads"
-        )
-        warnings.warn(message, RuntimeWarning, stacklevel=1)
     if is_uwsgi_parent():
+        import warnings  # noqa: PLC0415 - only needed under uWSGI
+
         message = (
             "anchor is used before uWSGI forks: configurations and services update only in the "
             "workers, and a lock, a registration or wait_for here can make a worker hang; "

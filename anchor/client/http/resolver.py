@@ -14,7 +14,7 @@ import contextlib
 import math
 import socket
 import threading
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
 from anchor.client.http.fork_safety import detect_fork, reset_after_fork
@@ -23,10 +23,10 @@ from anchor.conventions.addresses import NO_ROUTE_ERRORS, is_ip_address
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Sequence
 
-Address: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
+type Address = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 """An entry of ``socket.getaddrinfo``."""
 
-Resolution: TypeAlias = "Sequence[Address] | Exception"
+type Resolution = Sequence[Address] | Exception
 
 LOOKUP_WAIT_SECONDS = 0.25
 """A lookup that takes longer is slow: the client uses a recent result, or tries other endpoints."""

@@ -198,7 +198,7 @@ def _renewal_time(token: str) -> float:
     try:
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         renew_at = float(claims["exp"]) - _EXPIRY_MARGIN_SECONDS
-    except (LookupError, OverflowError, RecursionError, TypeError, ValueError):
+    except LookupError, OverflowError, RecursionError, TypeError, ValueError:
         return math.inf
     return renew_at if renew_at > time.time() else math.inf
 

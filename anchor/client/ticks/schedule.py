@@ -16,7 +16,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from anchor.conventions.durations import parse_milliseconds
 
@@ -100,7 +100,7 @@ class Cron:
         return before + [local - new for local in local_times if local - new >= change]
 
 
-Schedule: TypeAlias = Interval | Cron
+type Schedule = Interval | Cron
 
 
 def make_schedule(every: object, cron: object, timezone: object) -> Schedule:
@@ -286,7 +286,7 @@ def find_zone(zone: object) -> tzinfo:
 
     try:
         return zoneinfo.ZoneInfo(zone)
-    except (zoneinfo.ZoneInfoNotFoundError, OSError, ValueError):
+    except zoneinfo.ZoneInfoNotFoundError, OSError, ValueError:
         known = zoneinfo.available_timezones()
     if not known:
         # anchor.pyz runs without site-packages, so it would not find the package from PyPI.

@@ -9,10 +9,10 @@ file. Requests may also use ``camelCase`` names and JSON numbers, and unknown fi
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-AnyMessage: TypeAlias = "Message"
+type AnyMessage = Message
 """A protobuf request or response."""

@@ -6,7 +6,7 @@ import json
 import re
 from binascii import a2b_base64
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.descriptor import FieldDescriptor
 
@@ -28,8 +28,7 @@ MAX_MESSAGE_BYTES = 2 << 20  # etcd's limit for a protobuf-encoded request
 MAX_BODY_BYTES = MAX_MESSAGE_BYTES * 3 // 2  # the same in base64, plus JSON syntax
 MAX_JSON_VALUES = 50_000  # enough for the 8,000 operations that nested transactions may have
 
-_M = TypeVar("_M", bound="Message")
-_Reader: TypeAlias = "Callable[[Any], Any]"
+type _Reader = Callable[[Any], Any]
 
 _MAX_DEPTH = 100  # the nesting limit of protobuf parsers
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
@@ -40,12 +39,12 @@ class RoundedRequestError(EtcdError):
     """A request has a revision that may be rounded."""
 
 
-def parse_request(message_type: type[_M], body: bytes) -> _M:
+def parse_request[M: Message](message_type: type[M], body: bytes) -> M:
     """Parse one request. An empty body is a request with default values. Raises an EtcdError."""
     return next(parse_requests(message_type, body), None) or message_type()
 
 
-def parse_requests(message_type: type[_M], body: bytes) -> Iterator[_M]:
+def parse_requests[M: Message](message_type: type[M], body: bytes) -> Iterator[M]:
     """Parse a sequence of requests. Raises an EtcdError at the first invalid one."""
     try:
         # Lists are levels here too.

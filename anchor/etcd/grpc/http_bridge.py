@@ -52,7 +52,7 @@ def serve_http(
             finally:
                 if upload is not None:
                     upload.kill(block=False)
-    except (OSError, EOFError):
+    except OSError, EOFError:
         pass  # the HTTP server has aborted the response
     except Exception as error:  # noqa: BLE001 - a failed request must not affect others
         report("an HTTP/2 request", error)

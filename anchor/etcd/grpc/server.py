@@ -54,7 +54,6 @@ from anchor.security.access_policy import CALL_REQUIREMENTS, Requirement, curren
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterator
-    from typing import TypeAlias
 
     from greenlet import greenlet
 
@@ -64,7 +63,7 @@ if TYPE_CHECKING:
     from anchor.etcd.require_leader import LeaderSource
     from anchor.etcd.services.fast_path import FastPathService
 
-    Authenticate: TypeAlias = Callable[[bytes | None, ClientSocket, str], None]
+    type Authenticate = Callable[[bytes | None, ClientSocket, str], None]
     """Authenticates a call, given its token, its connection and the method name.
 
     It sets the caller's identity for the current greenlet, or raises an EtcdError.

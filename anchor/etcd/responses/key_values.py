@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from functools import cache, lru_cache
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.fsm.encoding.fast_path import read_varint, varint
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm import KeyValue
 
-Record: TypeAlias = tuple[bytes, bytes]
+type Record = tuple[bytes, bytes]
 """A key and its stored record."""
 
 BLOCK_TAG = b"\x12"

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import deque
 from functools import partial
 from itertools import chain
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError, server_error
@@ -31,14 +31,13 @@ if TYPE_CHECKING:
     from anchor.fsm.reads import Batch
     from anchor.node.reads.context import ReadContext, Section
 
-_M = TypeVar("_M", bound="Message")
 
 MAX_RESPONSE_BYTES = 2**31 - 1  # protobuf's limit for one message
 _MAX_RECORDS_PER_STEP = 1000
 _RANGE_RESPONSE_TAG = b"\x0a"
 _MAX_FIELD_HEAD_BYTES = 6  # a tag and a length
 
-Position: TypeAlias = tuple[int, bytes]
+type Position = tuple[int, bytes]
 """How many records have been sent, and the key of the last one."""
 
 
@@ -208,7 +207,9 @@ def collect_keys(
     return descriptor if descriptor.count else kept
 
 
-def with_records(message: _M, field: str, records: list[Record] | Records) -> _M | PartialMessage:
+def with_records[M: Message](
+    message: M, field: str, records: list[Record] | Records
+) -> M | PartialMessage:
     """Return the message with these records in a ``KeyValue`` field."""
     if isinstance(records, Records):
         return PartialMessage(message, field, records)
@@ -221,7 +222,9 @@ def _tag_of(message: Message, field: str) -> bytes:
     return varint(message.DESCRIPTOR.fields_by_name[field].number << 3 | 2)
 
 
-def finish_response(result: _M | PartialMessage, context: ReadContext) -> _M | LargeResponse:
+def finish_response[M: Message](
+    result: M | PartialMessage, context: ReadContext
+) -> M | LargeResponse:
     """Finish a call: release the context, or wait until the budget covers it (a NodeError)."""
     if not isinstance(result, PartialMessage):
         context.close()

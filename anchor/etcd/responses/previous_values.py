@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.etcd.errors import Code, server_error
 from anchor.etcd.responses.large import Position, Records, collect
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from anchor.node.store import Store
 
 
-ChangeSlice: TypeAlias = tuple[int, int, int]
+type ChangeSlice = tuple[int, int, int]
 """A revision, and the start and end of a slice of its changes."""
 
 

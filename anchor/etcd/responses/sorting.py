@@ -7,7 +7,7 @@ a limit, or one of some 40,000 keys, therefore takes one pass; a longer one take
 from __future__ import annotations
 
 from bisect import insort
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.fsm import key_range_of
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 WINDOW_BYTES = 8 << 20
 _ENTRY_BYTES = 200  # of the Python objects
 
-Rank: TypeAlias = "Callable[[bytes, bytes], Any]"
+type Rank = Callable[[bytes, bytes], Any]
 """Returns the sort key for a key and its record. Equal ranks are ordered by ascending key."""
 
-_Entry: TypeAlias = tuple[Any, bytes, int]  # the rank, the key and the size of the entry
+type _Entry = tuple[Any, bytes, int]  # the rank, the key and the size of the entry
 
 _HEADER_FIELDS: dict[int, int] = {
     pb.RangeRequest.VERSION: 2,

@@ -139,7 +139,7 @@ class FastPathService:
         try:
             request = pb.RangeRequest.FromString(message)
             check_range(request)
-        except (DecodeError, EtcdError):
+        except DecodeError, EtcdError:
             return False
         if self._needs_scan(request):
             return False
@@ -186,7 +186,7 @@ class FastPathService:
         try:
             request = parse_txn(message)
             transaction = to_transaction(request)
-        except (DecodeError, EtcdError):
+        except DecodeError, EtcdError:
             return False
         keys = written_keys(transaction)
         if keys is not None and not keys:

@@ -24,7 +24,7 @@ from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
@@ -44,7 +44,7 @@ MAX_CONCURRENT_RENEWALS = 100
 SLOW_RENEWAL_SECONDS = 0.4  # more than a renewal waits for a shared round
 MIN_SHARE_LEFT = 0.7  # of the TTL
 
-Outcome: TypeAlias = "pb.LeaseKeepAliveResponse | Exception"
+type Outcome = pb.LeaseKeepAliveResponse | Exception
 
 
 @dataclass(slots=True)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.conventions.effects import Effect
 from anchor.etcd import etcd_pb2 as pb
@@ -68,7 +68,6 @@ MAX_REQUEST_BYTES = 3 << 19
 # Every member applies a part of a long deletion in one step of its event loop.
 _PART_KEYS, _PART_BYTES = 1000, 2 << 20
 
-_M = TypeVar("_M", bound="Message")
 
 _IMPOSSIBLE: dict[AbortReason | None, tuple[Code, str]] = {
     AbortReason.NO_VALUE: (Code.INVALID_ARGUMENT, "key not found"),
@@ -198,13 +197,13 @@ class KvService:
             raise to_etcd_error(error) from None
         return response
 
-    def _with_previous(
+    def _with_previous[M: Message](
         self,
-        response: _M,
+        response: M,
         field: str,
         parts: list[ChangeSlice],
         replaced: PreviousValues | None = None,
-    ) -> _M | LargeResponse:
+    ) -> M | LargeResponse:
         """Add the records that a write replaced. No error may claim that it had no effect."""
         replaced = replaced or PreviousValues(self._store, ReadContext(after_write=True))
         try:
@@ -212,7 +211,7 @@ class KvService:
                 return finish_response(
                     with_records(response, field, replaced.collect(parts)), context
                 )
-        except (NodeError, EtcdError):
+        except NodeError, EtcdError:
             raise error_after_write() from None
 
     def _check_previous(self, request: pb.PutRequest | pb.DeleteRangeRequest) -> None:
@@ -274,7 +273,7 @@ class KvService:
                 deleted += count
                 parts.append((result.revision, 0, count))
                 start, limit = _next_part(read(result.revision))
-            except (NodeError, EtcdError):
+            except NodeError, EtcdError:
                 if not parts:
                     raise
                 raise error_after_write(Effect.PARTIAL) from None

@@ -20,7 +20,7 @@ the call fails, and the key stays until its lease ends.
 from __future__ import annotations
 
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
@@ -150,8 +150,6 @@ class Waiters:
             return
 
 
-_T = TypeVar("_T")
-
 RETRY_SECONDS = 0.2
 _TRANSIENT_ERRORS = (NoLeader, RequestTimeout, Overloaded, Compacted)
 
@@ -204,9 +202,9 @@ class Queues:
         revision, (created, predecessor) = self._read(locate, retries=True, written=written)
         return Position(revision, created, predecessor)
 
-    def _read(
-        self, select: Callable[[RangeSource], _T], *, retries: bool, written: int = 0
-    ) -> tuple[int, _T]:
+    def _read[T](
+        self, select: Callable[[RangeSource], T], *, retries: bool, written: int = 0
+    ) -> tuple[int, T]:
         """Return the current revision, and what ``select`` makes of the queue at that revision."""
         self._context.require_revisions()
         store = self._store

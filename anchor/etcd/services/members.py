@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd import etcd_pb2 as pb
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from anchor.etcd.context import ServiceContext
 
-_MemberView: TypeAlias = "Mapping[str, Any]"
+type _MemberView = Mapping[str, Any]
 
 _PEER_URL = re.compile(r"https?://((?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,64}\]):([0-9]{1,5}))")
 _NOT_FOUND = Code.NOT_FOUND, "member not found"

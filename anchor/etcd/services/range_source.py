@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.fsm import iterate_with_overlay, key_range_of
 from anchor.fsm.reads import MAX_RANGE_KEYS
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.scanner import Cursor
     from anchor.node.store import Store
 
-Undone: TypeAlias = dict[bytes, bytes | None]
+type Undone = dict[bytes, bytes | None]
 """The records that some changes replaced, by key. None means that a change created the key."""
 
 _MAX_LOOKUPS = 250

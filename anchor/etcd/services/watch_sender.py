@@ -21,7 +21,6 @@ from anchor.replica.errors import Compacted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from typing import TypeAlias
 
     from anchor.etcd.context import ServiceContext
     from anchor.etcd.services.watch_events import Batch
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
     from anchor.node.watch.paged_payload import Payload
     from anchor.node.watch.unsynced import ChunkCache
 
-    Send: TypeAlias = Callable[[pb.WatchResponse | bytes | ChunkedMessage], None]
+    type Send = Callable[[pb.WatchResponse | bytes | ChunkedMessage], None]
     """Sends a response. Responses with events are already encoded, as protobuf or as JSON.
 
     It may also have a method ``try_send``, like that of the gRPC server's ``ResponseWriter``.

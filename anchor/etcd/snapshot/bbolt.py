@@ -21,7 +21,7 @@ import fcntl
 import os
 import struct
 from itertools import chain
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -44,7 +44,7 @@ _PAGE_SIZES = [1 << bits for bits in range(10, 18)]
 HEAD_BYTES = _PAGE_SIZES[-1] + PAGE.size + len(_MAGIC_BYTES)
 """How much of a file ``is_bbolt`` looks at."""
 
-Element: TypeAlias = tuple[bytes, bytes, int, int]
+type Element = tuple[bytes, bytes, int, int]
 """Key, value, file offset of the value, and whether it is a bucket (0 or 1)."""
 
 

@@ -9,7 +9,7 @@ page following its children and the root page last.
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.etcd.snapshot.bbolt import (
     BRANCH,
@@ -39,7 +39,7 @@ _FREELIST_ID, _FIRST_NODE_ID = 2, 3
 _IS_BUCKET = 1
 _MIN_CHILDREN = 2  # bbolt asserts this of every branch when it rebalances
 
-Buckets: TypeAlias = "Mapping[bytes, Iterable[tuple[bytes, bytes]]]"
+type Buckets = Mapping[bytes, Iterable[tuple[bytes, bytes]]]
 """The items of each bucket, in key order."""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from itertools import chain
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 
@@ -27,7 +27,6 @@ MAX_REVISION = 1 << 62  # leaves room for new revisions in an int64
 _REVISION = struct.Struct(">QcQ")
 _BLOCK_BYTES = 1 << 20
 _HASH_BYTES = 32
-_Record = TypeVar("_Record", bound=Message)
 
 
 class Change(NamedTuple):
@@ -181,7 +180,7 @@ def _revision(content: bytes, offset: int) -> int:
     raise corruption_error(offset, "invalid revision")
 
 
-def _parse(kind: type[_Record], content: bytes, offset: int) -> _Record:
+def _parse[Record: Message](kind: type[Record], content: bytes, offset: int) -> Record:
     try:
         return kind.FromString(content)
     except DecodeError:

@@ -133,7 +133,7 @@ def outline_of(syntax: str | None, value: bytes) -> Outline:
         return Outline(_error_at(before, len(before), syntax, message))
     try:
         return {"JSON": _json_outline, "YAML": _yaml_outline, "TOML": _toml_outline}[syntax](text)
-    except (RecursionError, ValueError):  # too deep, or an integer with thousands of digits
+    except RecursionError, ValueError:  # too deep, or an integer with thousands of digits
         return Outline()
 
 

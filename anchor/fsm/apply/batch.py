@@ -16,7 +16,7 @@ from __future__ import annotations
 from enum import IntEnum
 from functools import cached_property
 from hashlib import blake2b, sha256
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from xxhash import xxh3_128
 
@@ -69,7 +69,6 @@ if TYPE_CHECKING:
     from anchor.fsm.mvcc.revocations import Revocations
     from anchor.fsm.write_buffer import WriteBuffer
 
-_Deduplicated = TypeVar("_Deduplicated", Write, Transaction)
 
 MAX_ORIGINS = 256
 
@@ -381,8 +380,8 @@ class StagedEntries:
         is_done = result.status is Status.DONE
         return result._replace(revision=self._kv.revision) if is_done else result
 
-    def _execute_once(
-        self, command: _Deduplicated, execute: Execute[_Deduplicated], context: EntryContext
+    def _execute_once[Deduplicated: (Write, Transaction)](
+        self, command: Deduplicated, execute: Execute[Deduplicated], context: EntryContext
     ) -> ResultFields:
         dedup = command.dedup
         if dedup is None:

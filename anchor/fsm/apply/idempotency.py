@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm.apply.context import EntryContext
     from anchor.fsm.apply.kv import StagedKv
-    from anchor.fsm.apply.sessions import Execute, Request
+    from anchor.fsm.apply.sessions import Execute
     from anchor.fsm.commands import ResultFields
     from anchor.fsm.encoding.session_records import CachedResult
     from anchor.fsm.store import Iterate
@@ -61,7 +61,7 @@ class StagedIdempotencyKeys:
         """Return the summary that is valid once the staged changes are committed."""
         return IdempotencySummary(self.count, self.earliest_expiry_ms, self._expired_through_ms)
 
-    def write(
+    def write[Request](
         self,
         write: Request,
         dedup: IdempotencyKey,

@@ -26,7 +26,7 @@ contain.
 from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from anchor.conventions.client_limits import admits, client_name
 from anchor.fsm.apply.context import NEVER_MS, NO_GRACE, Grace
@@ -79,11 +79,8 @@ _FULL_ID: Final = 1
 _DONE = Status.DONE
 _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")
 
-Fields = TypeVar("Fields", SessionFields, AttachedKeys, Holder)
 
-Request = TypeVar("Request")
-"""A request that is applied exactly once: a write or a transaction."""
-Execute: TypeAlias = "Callable[[Request, EntryContext], ResultFields]"
+type Execute[Request] = Callable[[Request, EntryContext], ResultFields]
 
 
 class Sessions:
@@ -124,7 +121,7 @@ class Sessions:
             self._track(full_id)
         self.count = len(self._by_id)  # excludes staged changes
 
-    def write(
+    def write[Request](
         self,
         write: Request,
         dedup: SessionSequence,
@@ -431,7 +428,9 @@ def _client_of_owner(owner: bytes) -> str:
     return client_name(owner.decode(errors="replace"), None)
 
 
-def _roll_back(before: list[tuple[bytes, Fields | None]], by_id: dict[bytes, Fields]) -> None:
+def _roll_back[Fields: (SessionFields, AttachedKeys, Holder)](
+    before: list[tuple[bytes, Fields | None]], by_id: dict[bytes, Fields]
+) -> None:
     for full_id, fields in reversed(before):
         if fields is None:
             by_id.pop(full_id, None)

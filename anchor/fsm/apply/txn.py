@@ -7,7 +7,7 @@ operations read nothing here: the node that received the request reads them late
 from __future__ import annotations
 
 import operator
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.fsm.apply.expiry import ExpiringKeys
 from anchor.fsm.commands import (
@@ -67,7 +67,7 @@ _HEADER_POSITIONS = {
 }
 _ABSENT = 0, 0, 0, 0, 0
 
-Step: TypeAlias = "Put | dict[bytes, bytes] | int"
+type Step = Put | dict[bytes, bytes] | int
 """A put, the records to delete by stored key, or the result of a range or a nested transaction."""
 
 

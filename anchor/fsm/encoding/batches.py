@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from functools import lru_cache
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias, cast
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from google.protobuf.message import DecodeError
 
@@ -76,7 +76,7 @@ class Batch(NamedTuple):
     fast_digest: bool = False
 
 
-_Decoded: TypeAlias = "tuple[list[WriteFields], Sequence[Command | None], bytes]"
+type _Decoded = tuple[list[WriteFields], Sequence[Command | None], bytes]
 """The first writes of a batch, the commands after them, and the bytes that are left to protobuf.
 
 None stands for a command among those bytes that has no field but its transaction.

@@ -10,7 +10,7 @@ value only once.
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.fsm.commands import (
     MAX_TTL_MS,
@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from anchor.fsm.fsm_pb2 import Transaction as _Transaction
 
 IDEMPOTENCY_DIGEST_BYTES = 16
-WriteOptions: TypeAlias = "tuple[Condition | None, Dedup | None, Lifetime | None]"
+type WriteOptions = tuple[Condition | None, Dedup | None, Lifetime | None]
 """The fields of a ``Write`` after its key and value."""
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import struct
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.fsm.commands import MAX_TTL_MS, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedPayloadError
@@ -49,7 +49,7 @@ _USUAL_LONGER_HEAD_BYTES = 8  # of a put of up to 16 KiB with a short key
 _LENGTH = rb"([\x80-\xff]{0,2}[\x01-\x7f])"  # a varint without padding
 _longer_head = re.compile(rb"\x0a%b\x0a%b\x0a%b" % (_LENGTH, _LENGTH, _LENGTH)).match
 _MAX_LONGER_LAYOUTS = 4096
-_Layout: TypeAlias = "tuple[int, int, bytes, Callable[[bytes, int], tuple[Any, ...]]]"
+type _Layout = tuple[int, int, bytes, Callable[[bytes, int], tuple[Any, ...]]]
 """The size of the write, the size of its suffix, the value's tag and length, and the unpacker."""
 _layouts: dict[bytes, _Layout] = {}
 _longer_layouts: dict[bytes, _Layout] = {}

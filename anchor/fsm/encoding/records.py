@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedStateError
@@ -72,7 +72,7 @@ HEADER_BYTES_BY_FORMAT: Mapping[int, int] = _HEADER_BYTES
 """For a loop in which a call of ``header_bytes`` would cost too much."""
 
 
-Header: TypeAlias = tuple[int, int, int, int, int]
+type Header = tuple[int, int, int, int, int]
 """A key's metadata: create_index, mod_index, version, create_revision and mod_revision."""
 MOD_REVISION: Final = 4
 
@@ -181,7 +181,7 @@ def unpack_header(record: bytes) -> Header:
         if record_format == FORMAT:
             _, create_index, mod_index, version = _VALUE_HEADER.unpack_from(record)
             return create_index, mod_index, version, create_index, mod_index
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise MalformedStateError(f"a value record is truncated at {len(record)} bytes") from None
     if record_format not in _HEADER_BYTES or len(record) < _HEADER_BYTES[record_format]:
         raise MalformedStateError(f"a value record of format {record_format} is invalid or unknown")

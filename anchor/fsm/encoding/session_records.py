@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from anchor.fsm.commands import EXISTED, REPLAYED, RESULT_REVISION, ResultFields, Status
 from anchor.fsm.errors import MalformedStateError
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-CachedResult: TypeAlias = tuple[int, int, int, int, int, int, bytes]
+type CachedResult = tuple[int, int, int, int, int, int, bytes]
 """The result for a retried write: the request's fingerprint, followed by the ResultFields."""
 
 CACHED_RESULT_FIELDS = 7
@@ -152,9 +152,7 @@ class SessionInfo(NamedTuple):
     owner: bytes = b""
 
 
-SessionFields: TypeAlias = tuple[
-    int, int, int, bytes, int, int, ResultFields, tuple[int | bytes, ...]
-]
+type SessionFields = tuple[int, int, int, bytes, int, int, ResultFields, tuple[int | bytes, ...]]
 """A Session as a plain tuple. Every write in a session creates one, and a NamedTuple is slow."""
 TTL_MS: Final = 0
 USED_MS: Final = 1

@@ -21,7 +21,7 @@ import re
 import struct
 from functools import cache, lru_cache
 from itertools import cycle
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from anchor.fsm.commands import SESSION_ID_BYTES
 from anchor.fsm.encoding.fast_path import varint
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 MAX_UPDATE_KEY_BYTES = 113
 """With a longer key, the length of the comparison may take two bytes."""
 
-UpdateParts: TypeAlias = "tuple[bytes, bytes, int, int, bytes, bool]"
+type UpdateParts = tuple[bytes, bytes, int, int, bytes, bool]
 """The key, the revision's varint (empty for 0), the start and end of the value, the put's other
 fields, and whether a failed comparison reads the key."""
 _KEY: Final = 0
@@ -53,7 +53,7 @@ _is_revision_field = re.compile(rb"(?:\x30%b)?" % _REVISION).fullmatch
 
 # Updates whose parts have the same lengths share a layout, which one call unpacks. It holds the
 # command's size, that function, and the tags and lengths that it must find.
-_Layout: TypeAlias = "tuple[int, Callable[[bytes, int], tuple[bytes, ...]], tuple[bytes, ...]]"
+type _Layout = tuple[int, Callable[[bytes, int], tuple[bytes, ...]], tuple[bytes, ...]]
 _SIZE: Final = 0  # of a command with that layout
 _layouts: dict[bytes, _Layout] = {}  # by the first bytes of the command in a batch
 _LAYOUT_KEY_BYTES = 12

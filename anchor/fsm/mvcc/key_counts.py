@@ -21,7 +21,7 @@ index without yielding, so a size is either unknown or exact, whatever is applie
 from __future__ import annotations
 
 from bisect import bisect_left
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.encoding.records import KEY_PREFIX
 from anchor.fsm.mvcc.weighted_keys import WeightedKeys
@@ -56,7 +56,7 @@ class Scanned(NamedTuple):
     gap: tuple[bytes, bytes] | None = None
 
 
-ScanKeys: TypeAlias = "Callable[[bytes, bytes, int], Scanned]"
+type ScanKeys = Callable[[bytes, bytes, int], Scanned]
 """Scans the current stored keys from a start until an end: at least one, and at most a limit."""
 
 

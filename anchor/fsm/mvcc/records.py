@@ -29,7 +29,7 @@ import struct
 from array import array
 from bisect import bisect_right
 from itertools import accumulate, pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from anchor.fsm.attribution import Stamp, decode_author, decode_authors
 from anchor.fsm.bodies import STUB_FORMAT, body_key, decode_stub, encode_stub
@@ -48,12 +48,12 @@ from anchor.fsm.mvcc.clock_runs import to_ms
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-Change: TypeAlias = "tuple[int, bytes, bytes | None, bytes | None]"
+type Change = tuple[int, bytes, bytes | None, bytes | None]
 """A revision, a stored key, and the key's records after and before the change."""
 CHANGE_REVISION: Final = 0
 CHANGE_KEY: Final = 1
 
-_Layout: TypeAlias = "tuple[int, int, Sequence[int], Sequence[int], Sequence[int]]"
+type _Layout = tuple[int, int, Sequence[int], Sequence[int], Sequence[int]]
 
 _HEADER = struct.Struct(">BQQQI")  # format, the fields of HistoryHeader, change count
 _HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # the header and the three numbers of a single change

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.fsm.commands import SESSION_ID_BYTES
 from anchor.fsm.encoding.records import (
@@ -71,7 +71,7 @@ class Revocation(NamedTuple):
         return _HEADER.pack(FORMAT, self.revision, self.is_compacted) + self.next_key
 
 
-Revocations: TypeAlias = "Mapping[bytes, Revocation]"
+type Revocations = Mapping[bytes, Revocation]
 """The unfinished revocations, by session ID."""
 
 

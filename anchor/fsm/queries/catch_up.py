@@ -24,7 +24,7 @@ continues. A :class:`CatchUp` is only a cache: a new one can start at any revisi
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding.records import HISTORY_PREFIX
@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from anchor.fsm.queries.source import HistorySource, Search
     from anchor.fsm.transaction import KeyRange
 
-Progress: TypeAlias = "tuple[int, list[Change] | RevokedChanges]"
+type Progress = tuple[int, list[Change] | RevokedChanges]
 """The revision up to which the output is complete, and the changes since the previous output."""
 
 MAX_AHEAD_BYTES = 8 << 20
@@ -259,7 +259,7 @@ def _size_of(change: StoredChange) -> int:
     return _CHANGE_BYTES + len(change.stored_key) + len(change.previous or b"")
 
 
-_Cursor: TypeAlias = "tuple[KeyRange, int]"
+type _Cursor = tuple[KeyRange, int]
 
 
 class _Pool:

@@ -6,7 +6,7 @@ import math
 from bisect import bisect_left, bisect_right
 from functools import cached_property
 from itertools import accumulate
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.attribution import Stamp
 from anchor.fsm.bodies import with_value
@@ -46,9 +46,8 @@ if TYPE_CHECKING:
 
     from anchor.fsm.mvcc.revocations import ReadableStore, Revocations
 
-_T = TypeVar("_T")
 
-Search: TypeAlias = "Generator[None, None, _T]"
+type Search[_T] = Generator[None, None, _T]
 """Yields after each short step, and returns its result."""
 
 MAX_CACHED_RECORDS, MAX_CACHE_BYTES = 32, 8 << 20
@@ -147,7 +146,7 @@ class HistorySource:
         """Whether the last pause has asked for the end of the page."""
         return self._meter.is_overdue
 
-    def finish(self, search: Search[_T], max_cost: float = math.inf) -> _T:
+    def finish[T](self, search: Search[T], max_cost: float = math.inf) -> T:
         """Return the result of a search. Raises LongSearchError once it exceeds ``max_cost``."""
         max_cost += self.cost
         try:
@@ -155,15 +154,15 @@ class HistorySource:
                 next(search)
                 self.charge(1)
         except StopIteration as stop:
-            result: _T = stop.value
+            result: T = stop.value
             return result
         raise LongSearchError
 
-    def race(self, scan: Search[_T], chains: Search[_T]) -> _T:
+    def race[T](self, scan: Search[T], chains: Search[T]) -> T:
         """Advance two searches in turns, and return the result of the first to finish."""
         return self.finish(self.take_turns(scan, chains))
 
-    def take_turns(self, scan: Search[_T], chains: Search[_T], lead: int = 0) -> Search[_T]:
+    def take_turns[T](self, scan: Search[T], chains: Search[T], lead: int = 0) -> Search[T]:
         """Like ``race``, as a search. ``lead`` is what the chains have cost beyond their share."""
         while True:
             search, began = scan if lead >= 0 else chains, self.cost
@@ -172,7 +171,7 @@ class HistorySource:
                     next(search)
                     self.charge(1)
             except StopIteration as stop:
-                result: _T = stop.value
+                result: T = stop.value
                 return result
             lead += (self.cost - began) * (-CHAIN_SHARE if search is scan else 1)
             yield

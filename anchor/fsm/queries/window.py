@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Hashable, Iterator
 
-_T = TypeVar("_T")
 
-Position: TypeAlias = tuple[int, bytes]
+type Position = tuple[int, bytes]
 """A revision and a stored key. Positions sort as changes do."""
 
 PAGE_BYTES = 1 << 20
@@ -26,10 +25,10 @@ _POSITION_BYTES = 96  # of the Python objects
 _FIRST_BATCH = 16
 
 
-class Page(NamedTuple, Generic[_T]):
+class Page[T](NamedTuple):
     """Some results, and the position of the next page, which is None after the last one."""
 
-    items: list[_T]
+    items: list[T]
     resume: Position | None
 
 

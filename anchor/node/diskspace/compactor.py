@@ -12,7 +12,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import gevent
 
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from anchor.storage import DataDirectory, RocksState
     from anchor.storage.state.blobs import BlobFile
 
-_T = TypeVar("_T")
 
 PAUSE_SECONDS = 2.0  # minimum interval between compactions
 HISTORY_THRESHOLD_BYTES = 32 << 20
@@ -261,10 +260,10 @@ class StateCompactor:
             pending = [remaining[file.path] for file in pending if file.path in remaining]
         return True
 
-    def _run_unless_replaced(self, state: RocksState, call: Callable[[], _T]) -> _T | None:
+    def _run_unless_replaced[T](self, state: RocksState, call: Callable[[], T]) -> T | None:
         """Return the call's result, or None if a snapshot replaced the state before it ended."""
 
-        def run() -> _T | None:
+        def run() -> T | None:
             # The state may be closed during the wait for the lock.
             return call() if self._directory.state is state else None
 

@@ -187,7 +187,7 @@ def _read_count(state: Path) -> int:
     """Return the count at the last pass. The file is a hint: losing it costs one more pass."""
     try:
         return int((state / RECLAIMED_FILE).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import gevent
 
@@ -45,7 +45,6 @@ if TYPE_CHECKING:
         Transport,
     )
 
-T = TypeVar("T")
 
 RETRY_SECONDS = 0.02  # poll interval while a change is in progress
 
@@ -66,7 +65,7 @@ class ChangeCoordinator:
         self._exclusive = ""  # describes the running change that excludes all others
         self._proposals = 0
 
-    def through_leader(
+    def through_leader[T](
         self,
         as_leader: Callable[[], T],
         forward: Callable[[Member, float], T],
@@ -97,7 +96,7 @@ class ChangeCoordinator:
                 error.effect = Effect.UNKNOWN
             raise
 
-    def _retry(
+    def _retry[T](
         self,
         as_leader: Callable[[], T],
         forward: Callable[[Member, float], T],
@@ -169,7 +168,7 @@ class ChangeCoordinator:
                     self._proposals += 1
                 elif raft.role is not Role.LEADER:
                     raise NotLeader(raft.leader_id)
-            except (ChangeInProgress, NotReady, TransferInProgress):
+            except ChangeInProgress, NotReady, TransferInProgress:
                 pass  # temporary; retry
             except InvalidConfiguration as error:
                 raise MembershipError(str(error)) from None

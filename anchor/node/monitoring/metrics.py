@@ -6,7 +6,7 @@ The node keeps plain numbers, and they are read only when ``/metrics`` is scrape
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.backup.timelines import Marker
 from anchor.conventions.quorum import count_quorum, parse_witness
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.limit_monitor import LimitMonitor
     from anchor.node.monitoring.view import NodeView
 
-Value: TypeAlias = float | Histogram
+type Value = float | Histogram
 
 
 class Family(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from anchor.event_loop.budget import ReclaimingBudget
 from anchor.event_loop.request_trace import Requester, current_requester
@@ -212,7 +212,7 @@ class ReadContext:
 
 CHUNK_BYTES = 64 << 10
 
-Section: TypeAlias = "bytes | Callable[[Any], Iterator[tuple[Any, bytes]]]"
+type Section = bytes | Callable[[Any], Iterator[tuple[Any, bytes]]]
 """Literal bytes, or a function that yields blocks of bytes, each with the position after it.
 
 The function starts at the position that it is given, or at the beginning for None. It must yield

@@ -9,7 +9,7 @@ is local to a member, and is dropped when it is no longer used.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import unpack_header
 
@@ -23,7 +23,7 @@ MAX_PREFIXES, MAX_BYTES = 256, 8 << 20
 MAX_DELETED_KEYS = 256
 _ENTRY_BYTES = 130  # of the Python objects
 
-_Entry: TypeAlias = tuple[int, bytes]  # a create revision and a key
+type _Entry = tuple[int, bytes]  # a create revision and a key
 
 
 class Queue:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 import gevent
 from gevent.event import Event
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from anchor.storage import DataDirectory
 
 if TYPE_CHECKING:
-    Download: TypeAlias = "BackupStream | EntryStream | PinnedState"
+    type Download = BackupStream | EntryStream | PinnedState
 
 MAX_BACKUPS = 4
 """Each download pins the data that it sees on disk, even after that is overwritten."""

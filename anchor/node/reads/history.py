@@ -6,7 +6,7 @@ The errors are the same for every caller and name no key, so they need no author
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.points import CLOCK_SKEW_MS, Point
 from anchor.fsm import RevisionTimes
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from anchor.fsm.queries import Difference, HistorySource, LoggedChange, Position
     from anchor.replica.errors import NodeError
 
-_T = TypeVar("_T")
 
 PAGE_SECONDS = 0.5
 """After this long, a search ends its page with what it has found. Clients hedge after 1 s."""
@@ -64,10 +63,10 @@ class HistoryRequest(NamedTuple):
         return max(named, default=0) if self.cursor is None else self.cursor.end
 
 
-class HistoryPage(NamedTuple, Generic[_T]):
+class HistoryPage[T](NamedTuple):
     """A page between two revisions. It is ``restricted`` if the key ranges were narrowed."""
 
-    items: list[_T]
+    items: list[T]
     start: int
     end: int
     cursor: Cursor | None

@@ -7,7 +7,7 @@ generator that yields after each short step, and entries may be applied between 
 from __future__ import annotations
 
 from time import perf_counter
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING
 
 import gevent
 
@@ -24,10 +24,9 @@ if TYPE_CHECKING:
 
     from anchor.fsm import ChangedKeys, KeyRange, StateMachine
 
-_T = TypeVar("_T")
 
-Steps: TypeAlias = "Generator[None, None, _T]"
-ReadKeys: TypeAlias = "Callable[[bytes, bytes, int], tuple[list[bytes], bool]]"
+type Steps[_T] = Generator[None, None, _T]
+type ReadKeys = Callable[[bytes, bytes, int], tuple[list[bytes], bool]]
 """Reads the machine's stored keys, as :func:`anchor.storage.state.view.scan_keys` does."""
 
 # The background task works for a millisecond at a time. It then pauses, for longer if entries are

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from contextlib import closing, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 import gevent
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from anchor.node.work_loop import WorkLoop
     from anchor.storage import DataDirectory
 
-_T = TypeVar("_T")
 
 _MAX_STEPS_AT_ONCE = 4  # of a query of the count index; more need a scan slot
 
@@ -81,7 +80,7 @@ class Scanner:
             with self.loop.read_guard:
                 yield snapshot
 
-    def checked(self, items: Iterator[_T]) -> Iterator[_T]:
+    def checked[T](self, items: Iterator[T]) -> Iterator[T]:
         """Yield the items, and stop the node if they find the state unreadable."""
         with self.loop.read_guard:
             yield from items
@@ -203,14 +202,14 @@ class Cursor:
         """Estimate where the last ``keys`` keys begin."""
         return self._run(self._scanner.counter.start_of_last(self._key_range, self._revision, keys))
 
-    def _run(self, steps: Steps[_T]) -> _T:
+    def _run[T](self, steps: Steps[T]) -> T:
         loop, steps_at_once = self._scanner.loop, _MAX_STEPS_AT_ONCE
         while True:
             try:
                 with loop.read_guard:
                     next(steps)
             except StopIteration as stop:
-                result: _T = stop.value
+                result: T = stop.value
                 return result
             steps_at_once -= 1
             if steps_at_once <= 0:

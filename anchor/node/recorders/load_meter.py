@@ -38,7 +38,7 @@ from __future__ import annotations
 import math
 import random
 import time
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.event_loop.request_trace import client_address
 from anchor.fsm import Put, Range, Transaction, prefix_end
@@ -50,8 +50,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
 
-_T = TypeVar("_T")
-
 SAMPLES_PER_SECOND = 25
 BURST_SAMPLES = 2000
 _REQUEST_COST = 1024  # in bytes; it balances the estimates of requests against those of bytes
@@ -60,7 +58,7 @@ _MAX_DOUBLINGS = 20
 _MIN_ACCESSES, _MAX_ACCESSES = 16, 256  # recorded of a request that has more than the budget allows
 _ADJUST_SECONDS = 0.1
 
-Sample: TypeAlias = "tuple[Client, bytes | None, bool, bool, int, float, bool]"
+type Sample = tuple[Client, bytes | None, bool, bool, int, float, bool]
 """The client, the fields of an ``Access``, its weight, and whether every request is recorded."""
 
 
@@ -110,8 +108,8 @@ class LoadMeter:
         self._adjust()
         self._sink((client, *access, weight, weight == 1.0 and not self._interval))
 
-    def record_many(
-        self, weight: float, client: Client, items: Sequence[_T], describe: Callable[[_T], Access]
+    def record_many[T](
+        self, weight: float, client: Client, items: Sequence[T], describe: Callable[[T], Access]
     ) -> None:
         """Record a sampled request that has one access per item, or a random part of many."""
         limit = min(max(int(self._budget), _MIN_ACCESSES), _MAX_ACCESSES)
@@ -143,7 +141,7 @@ class LoadMeter:
 
 HTTP, GRPC, ETCD_JSON = "http", "grpc", "etcd-json"
 
-Client: TypeAlias = tuple[str, str, str]
+type Client = tuple[str, str, str]
 """A client's address, its user name or "", and the API that it uses."""
 
 

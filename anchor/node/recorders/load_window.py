@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -28,10 +28,10 @@ MAX_PREFIX_DEPTH = 4
 SEPARATOR = b"/"
 _HASH_BYTES = 8
 
-Counts: TypeAlias = list[float]
+type Counts = list[float]
 """Reads, writes, bytes read, bytes written, and the variances of the requests and of the bytes."""
 
-Table: TypeAlias = dict[Any, Counts]
+type Table = dict[Any, Counts]
 """Counts by ``(key, is_prefix)``, by prefix or by client."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from math import ceil
 from time import monotonic
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
 
@@ -28,7 +28,7 @@ MAX_ITERATION_SECONDS = 0.005  # likewise, because a callback may build an expen
 MAX_BACKLOG_SECONDS = 0.025
 BYTES_PER_COMPLETION = 64 << 10  # this much data read counts as one more completion
 
-Completion: TypeAlias = "tuple[Any, OnDone, PendingRequest | None, Any]"
+type Completion = tuple[Any, OnDone, PendingRequest | None, Any]
 """A request, its callback, its wait (None if it had none), and its outcome."""
 
 

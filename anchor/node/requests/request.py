@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from time import monotonic
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from gevent import get_hub, getcurrent
 from gevent.exceptions import BlockingSwitchOutError
@@ -74,15 +74,13 @@ class WriteAll(NamedTuple):
     author: bytes = b""
 
 
-WriteRequest: TypeAlias = WriteKey | Txn | WriteAll
-Request: TypeAlias = Read | WriteRequest
-OnDone: TypeAlias = "Callable[[Any], None]"
-Submit: TypeAlias = "Callable[[Request, OnDone], None]"
+type WriteRequest = WriteKey | Txn | WriteAll
+type Request = Read | WriteRequest
+type OnDone = Callable[[Any], None]
+type Submit = Callable[[Request, OnDone], None]
 """Starts a request. The callback later gets its result or an exception."""
 
-SubmitAs: TypeAlias = (
-    "Callable[[bytes | None, CertificateUser | None, str, Request, OnDone, str], bool]"
-)
+type SubmitAs = Callable[[bytes | None, CertificateUser | None, str, Request, OnDone, str], bool]
 """Submits a request for a token, certificate user and host; False if the user is not yet known.
 
 A write is attributed to that user, with the message in the last argument.

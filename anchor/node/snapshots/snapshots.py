@@ -14,7 +14,7 @@ import time
 from collections import Counter
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 import gevent
 from gevent.lock import BoundedSemaphore
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from anchor.raft import Configuration, Raft, SnapshotMetadata
     from anchor.storage import DataDirectory, Snapshot
 
-_T = TypeVar("_T")
 
 CHECK_SECONDS = 0.2
 # After a crash, a node applies again what it had not flushed. Renewals are so small that minutes of
@@ -165,7 +164,7 @@ class SnapshotManager:
         """Delete a corrupt snapshot."""
         self.run_exclusive(lambda: self._directory.snapshots.discard(metadata))
 
-    def run_exclusive(self, call: Callable[[], _T]) -> _T:
+    def run_exclusive[T](self, call: Callable[[], T]) -> T:
         """Run ``call`` in a native thread, excluding other file operations.
 
         Blocks this greenlet.
@@ -499,13 +498,13 @@ class SnapshotManager:
         self._scrubber.close()
         return True
 
-    def _in_thread(self, call: Callable[[], _T]) -> _T:
+    def _in_thread[T](self, call: Callable[[], T]) -> T:
         # The previous job may still be running if the greenlet that waited for it was killed.
         if self._thread_job is not None:
             self._thread_job.wait()
         self.check_running()
         self._thread_job = gevent.get_hub().threadpool.spawn(call)
-        result: _T = self._thread_job.get()
+        result: T = self._thread_job.get()
         return result
 
 

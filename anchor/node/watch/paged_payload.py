@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import OrderedDict
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.event_loop.yielding import yield_fairly
 from anchor.replica.errors import Compacted
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 MAX_CACHED_PAGE_BYTES = 8 << 20
 _INDEX_BYTES = 100  # the memory that locates one page, in addition to its first key
 
-Payload: TypeAlias = "bytes | PagedPayload"
+type Payload = bytes | PagedPayload
 
 
 class PageCache:

@@ -13,7 +13,7 @@ reconnect at once. Therefore:
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.event_loop.yielding import FairLock, TimeSlice, Yielder, yield_to_loop
 from anchor.fsm import RevokedChanges
@@ -31,7 +31,7 @@ _OVERHEAD_BYTES = 500
 _PAGED_BYTES = 64 << 10  # the weight of a paged payload; a smaller one is returned as bytes
 _MIN_CACHED_CHUNKS = 3  # however large they are: encoding a large transaction again is expensive
 
-_Cursor: TypeAlias = "tuple[WatchScope, WatchFormat, int]"
+type _Cursor = tuple[WatchScope, WatchFormat, int]
 
 
 class HistoryChunk(NamedTuple):

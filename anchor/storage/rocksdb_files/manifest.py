@@ -157,7 +157,7 @@ def _manifest_fields(path: Path, size_bytes: int | None) -> Iterator[tuple[int, 
                     edit.string()
                 else:
                     yield field, [read(edit) for read in _SHAPES.get(field, ())]
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             raise CorruptionError(path, "has a truncated edit") from None
 
 

@@ -157,7 +157,7 @@ def read_records(file: BlobFile) -> Iterator[BlobRecord]:
         return
     except OSError as error:
         raise translate_os(error, file.path) from None
-    except (struct.error, IndexError, ValueError):
+    except struct.error, IndexError, ValueError:
         raise CorruptionError(file.path, f"has a damaged record at byte {offset}") from None
 
 

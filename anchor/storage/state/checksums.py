@@ -90,7 +90,7 @@ def _verify_table(path: Path) -> None:
                 entries = _decompress(block) if is_compressed else block
                 for handle in _listed_handles(entries, is_index=listing is index):
                     _read_block(file, handle, footer_offset)
-    except (struct.error, IndexError, ValueError):
+    except struct.error, IndexError, ValueError:
         raise CorruptionError(path, "has a damaged footer") from None
 
 

@@ -9,7 +9,7 @@ once all members can read them. Older records stay as they are until they are wr
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.conventions.protocols import SHARED_VALUES_PROTOCOL
 from anchor.fsm.bodies import (
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from anchor.fsm.bodies import Get
     from anchor.fsm.store import Items
 
-ReadRecord: TypeAlias = "Callable[[bytes, bytes, Get, Path], bytes]"  # like ``whole_record``
+type ReadRecord = Callable[[bytes, bytes, Get, Path], bytes]  # like ``whole_record``
 
 AFTER_BODIES = b"\x01"
 _FIRST_STUB = bytes((STUB_FORMAT,))
@@ -50,7 +50,7 @@ def allows_separation(configuration_record: bytes | None) -> bool:
         return False
     try:
         configuration = Configuration.decode(decode_configuration(configuration_record)[1])
-    except (MalformedStateError, ValueError):
+    except MalformedStateError, ValueError:
         return False  # The code that loads the state reports this.
     return configuration.protocol_version >= SHARED_VALUES_PROTOCOL
 

@@ -36,7 +36,7 @@ def split_field(wire: bytes | memoryview, tag: bytes) -> tuple[bytes, list[memor
             break
         try:
             number, start = read_varint(view, offset + 1)
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             break
         end = start + number if field_tag & 7 == _BYTES else start
         if end > len(view):

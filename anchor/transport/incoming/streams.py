@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import gevent
 from gevent.event import AsyncResult
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 _LOGGER = logging.getLogger("anchor.transport")
 _MAX_RESPONSES = 4096
 
-R = TypeVar("R", AppendEntriesResponse, ForwardResponse)
-
 
 def malformed(error: Exception) -> Rejection:
     """Return the rejection for an invalid message."""
@@ -41,7 +39,7 @@ def too_many(what: str) -> Rejection:
     return Rejection(Status.RESOURCE_EXHAUSTED, "too_many", f"too many {what}")
 
 
-class InboundStream(Generic[R]):
+class InboundStream[R: (AppendEntriesResponse, ForwardResponse)]:
     """A stream that a peer opened. ``sender`` is empty until the first message is authenticated.
 
     ``on_message`` handles the messages in order. An exception from it ends the stream.
@@ -96,7 +94,7 @@ class InboundStream(Generic[R]):
             self.end(malformed(error))
         except Rejection as rejection:
             self.end(rejection)
-        except (Exception, gevent.Timeout):
+        except Exception, gevent.Timeout:
             _LOGGER.exception("failed to handle a message from %r", self.sender)
             self.end(Rejection(Status.INTERNAL, "internal", "internal error"))
 

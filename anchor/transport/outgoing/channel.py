@@ -6,7 +6,7 @@ Messages are bytes at this level. An item in an outbox is encoded only when it i
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import gevent
 from gevent.event import AsyncResult, Event
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
     from anchor.transport.outbox import Outbox
 
-T = TypeVar("T")
 
 PEER = "anchor.v1.Peer"
 FORWARD = "anchor.v1.Forward"
@@ -50,7 +49,7 @@ FORWARD_STREAM = f"/{FORWARD}/Forward"
 _CLIENT_PORT_HINT = "help etcd"
 
 
-class Stream(Generic[T]):
+class Stream[T]:
     """An outgoing bidirectional stream that sends the items of an outbox.
 
     ``on_message`` runs on the event loop and must not block. An exception from it ends the stream.

@@ -210,7 +210,7 @@ class Call(Stream):
                 if message is None:
                     self._consumer = None  # It refers to this call, which would be a cycle.
                 consumer(message)
-        except (Exception, gevent.Timeout):
+        except Exception, gevent.Timeout:
             _LOGGER.exception("failed to handle a message")
         finally:
             self._delivering = False

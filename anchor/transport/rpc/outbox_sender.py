@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -11,10 +11,7 @@ if TYPE_CHECKING:
     from anchor.transport.rpc.call import Call
 
 
-T = TypeVar("T")
-
-
-class OutboxSender(Generic[T]):
+class OutboxSender[T]:
     """Sends the items of an outbox, and calls ``finish`` once that is closed and empty.
 
     While the call is writable, the producer's greenlet sends each item itself. Otherwise items

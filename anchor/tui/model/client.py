@@ -138,7 +138,7 @@ class DashboardClient(Client):
         with parsing(response):
             return parse_locks(json_object(response))
 
-    def bench(self, fields: dict[str, Any]) -> Generator[dict[str, Any], None, None]:
+    def bench(self, fields: dict[str, Any]) -> Generator[dict[str, Any]]:
         """Yield the lines of ``POST /bench``. Close the generator at the result, or to stop."""
         headers = {"Accept": "application/x-ndjson", "Content-Type": "application/json"}
         request = Request("POST", "/bench", json.dumps(fields).encode(), headers, is_streaming=True)

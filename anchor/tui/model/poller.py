@@ -11,7 +11,7 @@ import errno
 import threading
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from anchor.client import Client, ClientError, Refused, Unreachable
 from anchor.client.core.backoff import Delays
@@ -64,7 +64,7 @@ class EventsReceived:
     events: tuple[Event, ...]
 
 
-PollResult: TypeAlias = StatusReceived | PollFailed | EventsReceived
+type PollResult = StatusReceived | PollFailed | EventsReceived
 
 
 class Poller:

@@ -8,14 +8,13 @@ from __future__ import annotations
 import datetime as dt
 import functools
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
 
 from anchor.conventions.quorum import WitnessStatus, parse_witness
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-_T = TypeVar("_T")
 _field_types: Callable[[type], dict[str, Any]] = functools.cache(get_type_hints)
 
 # The JSON names of the fields whose Python names differ.
@@ -135,7 +134,7 @@ def parse_events(response: Mapping[str, Any], since: int) -> tuple[tuple[Event, 
     return events, since if next_number is None else next_number
 
 
-def _build(cls: type[_T], document: Mapping[str, Any]) -> _T:
+def _build[T](cls: type[T], document: Mapping[str, Any]) -> T:
     """Create one of the classes above. Missing and mistyped fields keep their defaults."""
     values = {
         name: _convert(hint, document.get(_JSON_NAMES.get(name, name)))

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import threading
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.tui.model.client import DashboardClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +35,7 @@ class TaskRunner:
         self._running: set[str] = set()
         self._waiting: dict[str, list[Callable[[], None]]] = {}
 
-    def run(
+    def run[T](
         self,
         purpose: str,
         job: Callable[[DashboardClient], T],

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from anchor.conventions.text import is_encrypted
 from anchor.tui.canvas import Style
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from anchor.tui.views.context import ViewContext
     from anchor.tui.widgets import Text
 
-P = TypeVar("P")
 
 RELOAD = -1
 """A read number that never occurs, which forces the next ``update`` to reload."""
@@ -120,7 +119,7 @@ class HistoryPane:
 
         self._read(lambda client: read_versions_before(client, key, oldest.revision), on_done)
 
-    def _read(self, job: Callable[[DashboardClient], P], on_page: Callable[[P], None]) -> None:
+    def _read[P](self, job: Callable[[DashboardClient], P], on_page: Callable[[P], None]) -> None:
         self._request_count += 1
         self._is_reading = True
         request_id = self._key, self._request_count

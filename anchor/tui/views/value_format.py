@@ -46,7 +46,7 @@ def format_value(value: bytes, display_format: str, width: int) -> list[str]:
 def _indent_json(text: str) -> str | None:
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -62,7 +62,7 @@ def test_the_go_client_works(url, tmp_path):
 
 
 def test_the_typescript_client_works(url, tmp_path):
-    node = conda.require_package("nodejs=22") / "node"
+    node = conda.require_package("nodejs=26") / "node"
     modules = debian.require_packages("trixie", "node-typescript") / "usr/share/nodejs"
     client = generate("typescript-fetch", url, tmp_path / "client")
     shutil.copy(PROGRAMS / "main.ts", client)

@@ -199,7 +199,7 @@ class Member:
             code, _, content = self._server.request(
                 "POST", f"/v3/{path}", body.encode(), self.headers, timeout=2
             )
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
         return json.loads(content) if code == http.client.OK else None
 

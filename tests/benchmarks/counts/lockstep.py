@@ -17,7 +17,6 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 from tests.benchmarks.counts.member import sitecustomize
 from tests.support.cluster.processes import RESPONSE_SECONDS
@@ -25,7 +24,6 @@ from tests.support.cluster.shims import compile_shim
 
 SHIM_SYSTEM_CALLS = "ppoll", "preadv2", "pwritev2"
 _POLL_SECONDS = 0.0001
-_T = TypeVar("_T")
 
 
 def command_prefix(directory: Path) -> list[str]:
@@ -47,7 +45,7 @@ class Scheduler:
         thread_id = thread.submit(threading.get_native_id).result()
         self._clients = f"/proc/self/task/{thread_id}/children"
 
-    def run(self, function: Callable[..., _T], *arguments: object) -> _T:
+    def run[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Run the members during this call. The processes that it starts are the clients."""
         call = self._thread.submit(function, *arguments)
         while not call.done():

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from tests.support.client.fakes import RecordedSleep
 
-IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", ssl.Options(0))
+IGNORE_EOF = ssl.OP_IGNORE_UNEXPECTED_EOF
 # A proxy may send a body that only the end of the connection delimits (RFC 9112 §6.3).
 UNTIL_CLOSE = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nhalf"
 TRUNCATED = {
@@ -38,8 +38,8 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(autouse=True)
-def _debian_default(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give every Python the default of Debian 12's, which ignores an unexpected EOF."""
+def _lenient_default(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ignore an unexpected EOF by default, as a distribution may."""
     create = ssl.create_default_context
 
     def lenient(*, cafile: str | None) -> ssl.SSLContext:

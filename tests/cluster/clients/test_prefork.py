@@ -15,7 +15,7 @@ import pytest
 from anchor.client import Client
 from tests.support.cluster.processes import ROOT, running_cluster
 from tests.support.ports import free_ports
-from tests.support.programs import conda, debian
+from tests.support.programs import debian
 from tests.support.waiting import READY_SECONDS, eventually
 
 pytestmark = pytest.mark.system
@@ -49,21 +49,19 @@ def address():
     return f"127.0.0.1:{free_ports(1)[0]}"
 
 
-@pytest.fixture(params=["old", "new"])
-def uwsgi(request):
-    """The command of a version that disables threads by default, or of one that enables them."""
-    if request.param == "new":
-        # The program contains this interpreter, and crashes with the modules of another.
-        return [conda.require_package("uwsgi=2.0.31", "python=3.13.11") / "uwsgi"]
-    packages = "uwsgi-core", "uwsgi-plugin-python3"
+@pytest.fixture
+def uwsgi():
+    """The command of uWSGI from the first release of Debian that has Python 3.14."""
+    packages = "uwsgi-core", "uwsgi-plugin-python3", "libc6"
     try:
-        root = debian.unpack_packages("bookworm", *packages, with_libraries=True)
+        root = debian.unpack_packages("forky", *packages, with_libraries=True)
     except debian.NotFoundError as error:
         pytest.skip(str(error))
-    libraries = ":".join(map(str, root.glob("**/lib/*-linux-gnu")))
-    environment = [f"LD_LIBRARY_PATH={libraries}", f"PYTHONHOME={root}/usr"]
-    plugin = root / "usr/lib/uwsgi/plugins/python311_plugin.so"
-    return ["env", *environment, root / "usr/bin/uwsgi-core", "--plugin", plugin]
+    (libraries,) = root.glob("usr/lib/*-linux-gnu")
+    (loader,) = libraries.glob("ld-linux-*")
+    program = loader, "--library-path", libraries, root / "usr/bin/uwsgi-core"
+    (plugin,) = root.glob("usr/lib/uwsgi/plugins/python3??_plugin.so")
+    return ["env", f"PYTHONHOME={root}/usr", *program, "--plugin", plugin]
 
 
 @contextmanager
@@ -114,7 +112,6 @@ def test_workers_follow_changes_under_the_defaults_of_uwsgi(uwsgi, master, node,
     text = log.read_text()
     assert "threads on import: 1\n" in text
     assert "start uWSGI with --lazy-apps" in text
-    assert ("start uWSGI with --enable-threads" in text) == ("threads support is disabled" in text)
 
 
 @pytest.mark.extended

@@ -38,7 +38,7 @@ def send(node: NodeProcess, method: str, path: str, body: bytes | None = None) -
     """Return the response's status and body; the status is 0 if the node is unreachable."""
     try:
         status, _, content = node.request(method, path, body)
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return 0, ""
     return status, content.decode()
 

@@ -147,7 +147,7 @@ def test_acknowledged_write_that_races_with_the_join_is_kept(cluster):
         joining = pool.submit(join, cluster.nodes[0], node)
         try:
             is_written = node.request("PUT", "/kv/racing", b"w")[0] == 200
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             is_written = False
     assert value_at(node, "racing") == b"w" if is_written else joining.result()[0] == 200
 

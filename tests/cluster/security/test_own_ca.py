@@ -57,7 +57,7 @@ def completes_handshake(port, ca, certificate):
     try:
         with socket.create_connection(("127.0.0.1", port), RESPONSE_SECONDS) as plain:
             context.wrap_socket(plain).close()
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
     return True
 

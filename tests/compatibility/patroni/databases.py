@@ -141,7 +141,7 @@ class Database:
             connection.request(method, path, json.dumps(body) if body else None)
             response = connection.getresponse()
             return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return 0, ""
         finally:
             connection.close()

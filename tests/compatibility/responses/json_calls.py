@@ -6,9 +6,9 @@ import json
 from base64 import b64encode
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import Any, TypeAlias
+from typing import Any
 
-Fields: TypeAlias = "dict[str, Any]"
+type Fields = dict[str, Any]
 
 
 def b(text: str) -> str:

@@ -10,7 +10,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 
@@ -19,7 +19,7 @@ from tests.support.etcd.servers import running_etcd
 
 pytestmark = pytest.mark.system
 
-Fields: TypeAlias = "dict[str, Any]"
+type Fields = dict[str, Any]
 
 
 def b(text: str | bytes) -> str:

@@ -9,7 +9,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import Any, TypeAlias
+from typing import Any
 
 import grpc
 import pytest
@@ -21,7 +21,7 @@ from tests.support.etcd.servers import Stubs, running_anchor, running_etcd
 
 pytestmark = pytest.mark.system
 
-Fields: TypeAlias = "dict[str, Any]"
+type Fields = dict[str, Any]
 
 PASSWORD = "pw"  # noqa: S105 - a test password
 DENIED = "etcdserver: permission denied"

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection, IncompleteRead
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import urlsplit
 
 import grpc
@@ -26,8 +26,8 @@ from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
 
-Fields: TypeAlias = "dict[str, Any]"
-Post: TypeAlias = "Callable[..., Fields]"
+type Fields = dict[str, Any]
+type Post = Callable[..., Fields]
 
 
 def b(text: str) -> str:

@@ -6,9 +6,6 @@ This lets one byte-level mutator drive every kind of target.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class Choices:
@@ -30,7 +27,7 @@ class Choices:
         self._position += size
         return int.from_bytes(taken, "big") % limit
 
-    def one_of(self, options: Sequence[T]) -> T:
+    def one_of[T](self, options: Sequence[T]) -> T:
         """Return one of the options. Repeat an option to make it more likely."""
         return options[self.below(len(options))]
 

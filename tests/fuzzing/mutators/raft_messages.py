@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import fields, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from anchor.raft import (
     AppendEntries,
@@ -31,8 +31,6 @@ from tests.fuzzing.mutators.protobuf_fields import BOUNDARY_VALUES
 from tests.support.raft.harness import configuration
 from tests.support.raft.messages import append_entries, request_vote, timeout_now
 from tests.support.raft.server import Server
-
-T = TypeVar("T")
 
 NAMES = ["n1", "n2", "n3", "stranger", ""]
 CONFIGURATIONS = [
@@ -107,7 +105,7 @@ class FaultyPeer:
 
     # Mutations -----------------------------------------------------------------------------
 
-    def _mutate(self, original: T) -> T:
+    def _mutate[T](self, original: T) -> T:
         """Change one field, at any depth."""
         field = self._choices.one_of(fields(original))  # type: ignore[arg-type]  # all are dataclasses
         value = self._wrong_value(getattr(original, field.name))

@@ -41,7 +41,7 @@ def _manifest_with_right_checksum(encoded: bytes) -> object:
         fields.pop("checksum", None)
         fields["checksum"] = _checksum(fields)
         encoded = json.dumps(fields).encode()
-    except (AttributeError, TypeError, ValueError, RecursionError):
+    except AttributeError, TypeError, ValueError, RecursionError:
         pass
     return decode_manifest(Path("m"), encoded)
 

@@ -193,7 +193,7 @@ def _recorded(request: Request, received: bytes) -> Response | str:
 def _is_http(received: bytes) -> bool:
     try:
         return len(parse_responses(received)) > 0
-    except (Finding, ValueError):
+    except Finding, ValueError:
         return False
 
 

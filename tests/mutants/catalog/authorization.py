@@ -94,8 +94,8 @@ AUTHORIZATION = (
         "operation-without-a-rule",
         "a new transaction operation is not covered by authorization",
         "fsm/transaction.py",
-        "Union[Put, DeleteRange, Range, Transaction]",
-        "Union[Put, DeleteRange, Range, Transaction, Comparison]",
+        "Operation = Put | DeleteRange",
+        "Operation = Comparison | Put | DeleteRange",
         Tested(
             "tests/fsm/test_transaction.py::test_every_operation_type_is_covered_above",
         ),

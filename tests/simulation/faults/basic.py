@@ -11,7 +11,7 @@ depends on this.
 from __future__ import annotations
 
 from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, ClassVar, TypeAlias
+from typing import TYPE_CHECKING, ClassVar
 
 from anchor.raft import FreeSpace
 from tests.simulation.faults.triggers import Trigger
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.simulation.world.network import NetworkConditions
     from tests.simulation.world.node import Node
 
-Links: TypeAlias = "list[tuple[str, str]]"
+type Links = list[tuple[str, str]]
 
 LEADER, FOLLOWER, ANY, TRIGGERING = "leader", "follower", "any", "triggering"
 

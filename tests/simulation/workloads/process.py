@@ -10,16 +10,14 @@ import types
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any
 
 from anchor.client import clock as client_clock
 from tests.simulation.world.machine import Machine
 from tests.simulation.world.scheduler import Scheduler
 from tests.simulation.world.trace import ProcessEvent, Trace
 
-T = TypeVar("T")
-
-Wake: TypeAlias = "Callable[[], None]"
+type Wake = Callable[[], None]
 
 
 class ProcessTrace:
@@ -76,7 +74,7 @@ class Process(Machine):
         self._agenda.after(1000 * seconds / self.rate.current, wake)
 
     @types.coroutine
-    def until_woken(self, register: Callable[[Wake], None]) -> Generator[Any, None, None]:
+    def until_woken(self, register: Callable[[Wake], None]) -> Generator[Any]:
         """Pass a wake-up callback to ``register`` and wait until it is called."""
         self.check_alive()
         try:
@@ -138,7 +136,7 @@ class Task:
         self._coroutine.close()
 
 
-class Signal(Generic[T]):
+class Signal[T]:
     """A one-shot value that one coroutine can wait for."""
 
     def __init__(self, process: Process) -> None:

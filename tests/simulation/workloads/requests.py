@@ -6,7 +6,7 @@ import random
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import ClassVar, NamedTuple, TypeAlias, cast
+from typing import ClassVar, NamedTuple, cast
 
 from anchor.api.http.responses import Problem
 from anchor.api.kv.transactions import operation_results
@@ -48,7 +48,7 @@ class Deduplication(Enum):
     KEY = "key"
 
 
-VersionedValue: TypeAlias = "tuple[str | None, int]"
+type VersionedValue = tuple[str | None, int]
 """A value and its ``mod_index``; (None, 0) for an absent key."""
 
 ABSENT: VersionedValue = None, 0

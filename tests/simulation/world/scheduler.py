@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
 class Scheduler:
@@ -40,7 +37,7 @@ class Scheduler:
         self.now_ms = end_ms
 
 
-class Overridable(Generic[T]):
+class Overridable[T]:
     """A value with temporary overrides. The newest active override wins."""
 
     def __init__(self, default: T) -> None:

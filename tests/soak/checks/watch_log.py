@@ -12,11 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from tests.support.linearizability import Kind, Operation, Outcome
 
-Value: TypeAlias = "tuple[str, int | None] | None"
+type Value = tuple[str, int | None] | None
 """A value and its ETag, if known; None for an absent key."""
 
 

@@ -6,7 +6,7 @@ result is recorded as a read at the previous revision.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd import etcd_pb2 as pb
 from tests.soak.workloads.requests import ABSENT, KeyState, Request
@@ -161,4 +161,4 @@ class PutWithPrevious(NamedTuple):
         return {self.write.key: KeyState(revision, self.write.content, revision)}
 
 
-EtcdOnlyRequest: TypeAlias = RangeRead | RangeDelete | PutWithPrevious
+EtcdOnlyRequest = RangeRead | RangeDelete | PutWithPrevious

@@ -148,5 +148,5 @@ def admin_request(node: Host, path: str, member: Host) -> bool:
     body = json.dumps({"id": member.node_id}).encode()
     try:
         return node.request("POST", path, body)[0] == 200
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     import random
@@ -11,10 +11,7 @@ if TYPE_CHECKING:
     from tests.soak.hosts import Host, Hosts
 
 
-Victim = TypeVar("Victim")
-
-
-class FaultContext(NamedTuple, Generic[Victim]):
+class FaultContext[Victim](NamedTuple):
     """The context of one fault: all hosts, its victims, and a random generator.
 
     ``await_service`` returns once a write that started after the call has been acknowledged.
@@ -26,7 +23,7 @@ class FaultContext(NamedTuple, Generic[Victim]):
     await_service: Callable[[], None]
 
 
-Target: TypeAlias = "FaultContext[Host]"
+type Target = FaultContext[Host]
 
 
 def any_node(hosts: Hosts, rng: random.Random) -> list[Host]:

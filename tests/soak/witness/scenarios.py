@@ -46,7 +46,7 @@ def accepts_write(host: PairHost) -> bool:
     key = f"{OTHERS}probe/{uuid.uuid4().hex}"  # the watchers expect no key of an earlier round
     try:
         return host.request("PUT", f"/kv/{key}", b"probe")[0] in {200, 201}
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
 
 

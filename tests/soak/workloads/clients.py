@@ -13,7 +13,7 @@ import random
 import threading
 import time
 from enum import Enum
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from tests.soak.workloads.requests import KeyState, Request
 from tests.soak.workloads.transactions import Transaction, transaction_of
@@ -78,7 +78,7 @@ class Connection(Protocol):
         """Close the connection."""
 
 
-ConnectionFactory: TypeAlias = "Callable[[NodeProcess, float], Connection]"
+type ConnectionFactory = Callable[[NodeProcess, float], Connection]
 """Creates a connection to a node, with a timeout in seconds."""
 
 

@@ -100,7 +100,7 @@ class Watcher(threading.Thread):
                 self._read_response(response)
             else:
                 self._on_error(json.loads(response.read()))
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             time.sleep(PAUSE_SECONDS)
         finally:
             connection.close()

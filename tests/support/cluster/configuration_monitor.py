@@ -44,7 +44,7 @@ def sample_node(node: NodeProcess) -> ConfigurationSample | None:
     """Return a node's configuration, or None if it does not respond."""
     try:
         code, _, body = node.request("GET", "/members", timeout=1.0)
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     if code != 200:
         return None

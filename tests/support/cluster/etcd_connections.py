@@ -155,7 +155,7 @@ class JsonConnection:
             self._connection.request("POST", f"/v3/{call.json_path}", to_json(request))
             response = self._connection.getresponse()
             document = json.loads(response.read())
-        except (OSError, http.client.BadStatusLine, http.client.IncompleteRead):
+        except OSError, http.client.BadStatusLine, http.client.IncompleteRead:
             self.close()
             return EtcdResult(certainty)
         if failed := document.get("error"):

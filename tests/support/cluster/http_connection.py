@@ -68,7 +68,7 @@ class HttpConnection:
             self._connection.request(method, path, body, headers)
             response = self._connection.getresponse()
             content = response.read()
-        except (OSError, http.client.BadStatusLine, http.client.IncompleteRead):
+        except OSError, http.client.BadStatusLine, http.client.IncompleteRead:
             self.close()
             return Reply(certainty)
         etag, revision = (

@@ -22,7 +22,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from anchor.client.sync_io import close_abandoned_socket
 from anchor.conventions.protocols import NEWEST_PROTOCOL
@@ -289,7 +289,7 @@ class NodeProcess(ServerProcess):
         try:
             timeout = min(timeout, PAUSED_SECONDS) if self._is_paused else timeout
             code, _, body = self.request("GET", "/status", timeout=timeout)
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
         document: dict[str, Any] = json.loads(body)
         return document if code == 200 else None
@@ -308,10 +308,7 @@ def bootstrap_single_node(node: NodeProcess, protocol_version: int = NEWEST_PROT
         directory.bootstrap(uuid.uuid4().hex, configuration)
 
 
-Server = TypeVar("Server", bound=ServerProcess)
-
-
-class ServerCluster(ABC, Generic[Server]):
+class ServerCluster[Server: ServerProcess](ABC):
     """The servers of one cluster.
 
     As a context manager, it kills the servers at the end and prints their logs on failure.

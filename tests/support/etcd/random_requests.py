@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import TypeAlias
 
 from google.protobuf.message import Message
 
 from anchor.etcd import etcd_pb2 as pb
 
-Request: TypeAlias = (
+type Request = (
     pb.RangeRequest
     | pb.PutRequest
     | pb.DeleteRangeRequest

@@ -74,7 +74,7 @@ class EtcdProcess(ServerProcess):
             code, _, body = self.request(
                 "POST", "/v3/maintenance/status", b"{}", timeout=STATUS_SECONDS
             )
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
         return json.loads(body) if code == 200 else None
 

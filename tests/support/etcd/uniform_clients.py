@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import queue
 import threading
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 import grpc
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from tests.support.etcd.random_requests import Request
     from tests.support.etcd.servers import Stubs
 
-Outcome: TypeAlias = "Message | tuple[int, str]"
+type Outcome = Message | tuple[int, str]
 
 PATH = "/etcdserverpb.Watch/Watch"
 

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import TypeVar
 
 from anchor.fsm import StateMachine
 from anchor.fsm.listing import IterableStore
 from anchor.node.reads.range_counter import RangeCounter, Steps
-
-_T = TypeVar("_T")
 
 
 def counter_of(machine: StateMachine, store: IterableStore, max_keys: int = 1000) -> RangeCounter:
@@ -23,11 +20,11 @@ def counter_of(machine: StateMachine, store: IterableStore, max_keys: int = 1000
     return RangeCounter(machine, read_keys)
 
 
-def finish(steps: Steps[_T]) -> _T:
+def finish[T](steps: Steps[T]) -> T:
     """Run all steps of a query and return its result."""
     while True:
         try:
             next(steps)
         except StopIteration as stop:
-            result: _T = stop.value
+            result: T = stop.value
             return result

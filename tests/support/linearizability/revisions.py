@@ -20,14 +20,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import accumulate, islice
 from types import MappingProxyType
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from tests.support.linearizability.checker import MAX_STATES, Violation, by_start_time
 from tests.support.linearizability.history import Kind, Operation, Outcome
 
 ALL_KEYS = "all keys"
 
-Versioned: TypeAlias = "tuple[str | None, int | None]"
+type Versioned = tuple[str | None, int | None]
 """A value and its ETag, which is None if no response returned it."""
 
 
@@ -67,12 +67,12 @@ class State(NamedTuple):
 
 EMPTY = State(1, {}, frozenset())
 
-ChangedKeys: TypeAlias = "Mapping[int, AbstractSet[str]]"
+type ChangedKeys = Mapping[int, AbstractSet[str]]
 """The keys that each revision changed."""
 
 NOTHING: ChangedKeys = MappingProxyType({})
 
-Guess: TypeAlias = "Callable[[int], Mapping[str, str | None]]"
+type Guess = Callable[[int], Mapping[str, str | None]]
 """Returns the likely values of the keys at a revision."""
 
 _LOOKAHEAD = 50  # required writes to consider when pruning; more would cost more than they save

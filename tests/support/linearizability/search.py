@@ -24,12 +24,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tests.support.linearizability.etags import resolve
 from tests.support.linearizability.history import Kind, Operation, Outcome
-
-Key = TypeVar("Key")
 
 NO_WRITE = -1
 UNOBSERVED = -1  # the ETag of a put that no response returned; it satisfies no condition
@@ -188,7 +186,7 @@ def begun_by_deadline(operations: Sequence[Operation]) -> list[int]:
     return result
 
 
-def add(sets: dict[Key, int], key: Key, number: int) -> None:
+def add[Key](sets: dict[Key, int], key: Key, number: int) -> None:
     """Add an operation to one of several sets."""
     sets[key] = sets.get(key, 0) | 1 << number
 

@@ -9,7 +9,7 @@ it may have observed, and is removed with any of them.
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from tests.support.linearizability.etags import resolve
 from tests.support.linearizability.history import Kind, Operation, Outcome
@@ -17,7 +17,7 @@ from tests.support.linearizability.history import Kind, Operation, Outcome
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Sequence
 
-    Numbered: TypeAlias = tuple[int, Operation]
+    type Numbered = tuple[int, Operation]
 
 
 def shrink(

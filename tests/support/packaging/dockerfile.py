@@ -32,7 +32,6 @@ class Image:
 def build_image(
     context: Path,
     bases: Mapping[str, Path],
-    arguments: Mapping[str, str],
     work_directory: Path,
     *,
     is_online: bool,
@@ -44,16 +43,13 @@ def build_image(
     """
     visible_context = work_directory / "context"
     copy_context(context, context / "Dockerfile.dockerignore", visible_context)
-    arguments = dict(arguments)
     stages: dict[str, Image] = {}
     image = Image(work_directory)
     for instruction, rest in steps(context / "Dockerfile"):
         if instruction == "ARG":
-            name, _, default = rest.partition("=")
-            arguments.setdefault(name, default)
-        elif instruction == "FROM":
+            continue  # they name mirrors, and have no default
+        if instruction == "FROM":
             base, _, name = rest.partition(" AS ")
-            base = re.sub(r"\$\{(\w+)\}", lambda found: arguments[found[1]], base)
             image = Image(work_directory / f"stage{len(stages)}")
             if base == "scratch":
                 image.root.mkdir()

@@ -22,6 +22,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from urllib.request import urlopen
 
+from build_zipapp import cpython
 from tests.support.packaging import dockerfile
 from tests.support.packaging.containers import RunningContainer
 from tests.support.packaging.dockerfile import Image
@@ -36,9 +37,7 @@ CACHE_SECONDS = 24 * 3600
 BUILT = {".pyz", ".tar"}  # what build_zipapp.py puts into the context
 STARTS = 5
 
-PYTHON = f"3.{sys.version_info.minor}"
-# The Debian releases that have a supported Python.
-SUITES = {"3.11": "bookworm", "3.13": "trixie"}
+SUITE = "bookworm"
 # The packages of python:…-slim that the Dockerfile needs besides Python.
 PACKAGES = (
     "ca-certificates,dash,coreutils,findutils,grep,gzip,libc-bin,libstdc++6,ncurses-base,sed,tar,"
@@ -71,13 +70,11 @@ def image_of(file: Path) -> Image:
 
 
 def make(context: Path, root: Path, *, is_online: bool = False) -> Image:
-    """Build a context like ``docker build``, for the running Python version."""
-    bases = {f"python:{PYTHON}-slim": python_slim()}
+    """Build a context like ``docker build``."""
+    bases = {f"python:{cpython.VERSION}-slim": python_slim()}
     CACHE.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=CACHE) as work_directory:
-        image = dockerfile.build_image(
-            context, bases, {"PYTHON": PYTHON}, Path(work_directory), is_online=is_online
-        )
+        image = dockerfile.build_image(context, bases, Path(work_directory), is_online=is_online)
         return replace(image, root=Path(shutil.move(image.root, root)))
 
 
@@ -90,19 +87,16 @@ def evict_old_images() -> None:
 
 def python_slim() -> Path:
     """Return a root with the relevant parts of ``python:3.N-slim``, at the same paths."""
-    if PYTHON not in SUITES:
-        raise debian.NotFoundError(f"no release of Debian has Python {PYTHON}")
     if os.geteuid() != 0:
         raise debian.NotFoundError("only root can make the root of an image")
-    suite = SUITES[PYTHON]
-    root = debian.CACHE / suite / f"python-slim-{hashlib.sha256(PACKAGES.encode()).hexdigest()[:8]}"
+    digest = hashlib.sha256(PACKAGES.encode() + cpython.LOCK.read_bytes()).hexdigest()
+    root = debian.CACHE / SUITE / f"python-slim-{digest[:8]}"
     with debian.locked(debian.CACHE):
         if not root.exists():
             partial_root = root.with_suffix(".half")
             shutil.rmtree(partial_root, ignore_errors=True)
-            options = "--variant=extract", f"--include=python{PYTHON}-venv,{PACKAGES}"
-            debian.bootstrap(suite, partial_root, *options)
-            move_python_to_usr_local(partial_root)
+            debian.bootstrap(SUITE, partial_root, "--variant=extract", f"--include={PACKAGES}")
+            add_python(partial_root)
             bundle_ca_certificates(partial_root)
             partial_root.rename(root)
     return root
@@ -114,15 +108,10 @@ def bundle_ca_certificates(root: Path) -> None:
     (root / "etc/ssl/certs/ca-certificates.crt").write_bytes(b"".join(map(Path.read_bytes, files)))
 
 
-def move_python_to_usr_local(root: Path) -> None:
-    """Move Python below /usr/local and delete its bytecode, as in the official images."""
-    for path in (f"bin/python{PYTHON}", f"lib/python{PYTHON}"):
-        (root / "usr/local" / path).parent.mkdir(parents=True)
-        (root / "usr" / path).rename(root / "usr/local" / path)
-    for name in ("python3", "python"):
-        (root / "usr/local/bin" / name).symlink_to(f"python{PYTHON}")
-    for compiled in (root / "usr/local").rglob("__pycache__"):
-        shutil.rmtree(compiled)
+def add_python(root: Path) -> None:
+    """Copy the pinned CPython to /usr/local, where the official images have theirs."""
+    prefix = cpython.interpreter().parents[1]
+    shutil.copytree(prefix, root / "usr/local", symlinks=True, dirs_exist_ok=True)
 
 
 # Measurements.

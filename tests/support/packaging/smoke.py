@@ -21,12 +21,10 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.ports import HTTP_PORT_OFFSET, consecutive_ports
 from tests.support.waiting import eventually
-
-T = TypeVar("T")
 
 # Long enough that only a hang exceeds them, even on a busy machine.
 READY_SECONDS = 240.0
@@ -283,7 +281,7 @@ def leader_id(ports: Iterable[int]) -> str | None:
     return leaders.pop() if len(leaders) == 1 else None
 
 
-def wait_for(what: str, condition: Callable[[], T | None]) -> T:
+def wait_for[T](what: str, condition: Callable[[], T | None]) -> T:
     """Poll until the condition returns a true value, and return that value. Ignore I/O errors."""
     problem = "never true"
 

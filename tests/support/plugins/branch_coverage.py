@@ -1,7 +1,6 @@
 """Selects the tests that must cover every branch of the pure packages.
 
-These tests run in a separate pytest process, so that code with greenlets is never traced: CPython
-3.11 can spin forever if it is tracing while greenlet cleans up a finished thread.
+These tests run in a separate pytest process, so that code with greenlets is never traced.
 """
 
 from functools import lru_cache

@@ -7,12 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import groupby
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def long_tests_first(
+def long_tests_first[T](
     tests: list[T],
     is_long: Callable[[T], bool],
     workers: int,

@@ -24,7 +24,6 @@ import sys
 from collections.abc import Generator
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -32,7 +31,6 @@ TIERS = DEFAULT, SYSTEM, EXTENDED = "default", "system", "extended"
 ALL = "all"
 UNSUPPORTED = "unsupported on this machine: "
 
-Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 _MAY_START_PROCESSES = "tests/test_three_nodes.py"
 _PROCESS_EVENTS = {"os.fork", "os.forkpty", "os.posix_spawn", "os.system", "subprocess.Popen"}
@@ -134,7 +132,9 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
     return _fail_if_skipped_in_ci((yield))
 
 
-def _fail_if_skipped_in_ci(report: Report) -> Report:
+def _fail_if_skipped_in_ci[Report: (pytest.TestReport, pytest.CollectReport)](
+    report: Report,
+) -> Report:
     if "CI" in os.environ and report.skipped and isinstance(report.longrepr, tuple):
         _, _, reason = report.longrepr
         if UNSUPPORTED not in reason:

@@ -15,7 +15,7 @@ CACHE = Path(__file__).parents[3] / ".cache" / "conda"
 
 
 def require_package(specification: str, *others: str, platform: str = "") -> Path:
-    """Install a package such as ``python=3.13`` and return its ``bin`` directory.
+    """Install a package such as ``python=3.14`` and return its ``bin`` directory.
 
     ``others`` go into the same prefix. ``platform`` is another one, such as ``linux-aarch64``.
     Skips the test if ``micromamba`` is missing or the installation fails.

@@ -6,7 +6,7 @@
         machine.run("ls /opt")  # a copy of the directory ``files``
         machine.reboot()
 
-The guest has systemd, this Python version, and the kernel's NFS server. Its image is built once
+The guest has systemd, the pinned CPython, and the kernel's NFS server. Its image is built once
 below ``.cache/guest``, which needs root. Writes survive a reboot, and are discarded at the end.
 
 The processor is emulated in software, and there is no network card: commands travel over a serial
@@ -30,15 +30,15 @@ from typing import TextIO
 
 import pytest
 
-from tests.support.packaging.image import PYTHON, SUITES
+from build_zipapp import cpython
+from tests.support.packaging.image import SUITE, add_python
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.programs import debian
 
 CACHE = debian.CACHE.parent / "guest"
 
 _PACKAGES = (
-    "linux-image-cloud-amd64,systemd-sysv,udev,dbus,nfs-kernel-server,iproute2,procps,"
-    "python3,libstdc++6"
+    "linux-image-cloud-amd64,systemd-sysv,udev,dbus,nfs-kernel-server,iproute2,procps,libstdc++6"
 )
 # A request is a line with a script in Base64. Its response has the exit code and the output.
 _AGENT = """\
@@ -151,16 +151,16 @@ def _qemu() -> list[str]:
 
 def _image() -> Path:
     """Return a directory with ``vmlinuz`` and ``root.img``, building it unless it is cached."""
-    if PYTHON not in SUITES:
-        raise debian.NotFoundError(f"no release of Debian has Python {PYTHON}")
     if os.geteuid() != 0:
         raise debian.NotFoundError("only root can build the guest's image")
-    image = CACHE / hashlib.sha256(repr((PYTHON, _PACKAGES, _FILES)).encode()).hexdigest()[:12]
+    inputs = cpython.LOCK.read_text(), SUITE, _PACKAGES, _FILES
+    image = CACHE / hashlib.sha256(repr(inputs).encode()).hexdigest()[:12]
     with debian.locked(CACHE), tempfile.TemporaryDirectory(dir=CACHE) as scratch:
         if not image.exists():
             root, partial = Path(scratch, "root"), Path(scratch, "image")
             options = "--variant=apt", "--dpkgopt=force-unsafe-io", f"--include={_PACKAGES}"
-            debian.bootstrap(SUITES[PYTHON], root, *options)
+            debian.bootstrap(SUITE, root, *options)
+            add_python(root)
             for name, content in _FILES.items():
                 (root / name).write_text(content)
             partial.mkdir()

@@ -16,7 +16,7 @@ from tests.support.programs import conda, debian, pypi
 
 def command(script: Path) -> list[str | Path]:
     """Return the command that runs a script with the packages of the lock file beside it."""
-    with_node = ["env", f"PATH={conda.require_package('nodejs=22')}:{os.environ['PATH']}"]
+    with_node = ["env", f"PATH={conda.require_package('nodejs=26')}:{os.environ['PATH']}"]
     digest = hashlib.sha256(script.with_name("package-lock.json").read_bytes()).hexdigest()
     directory = pypi.CACHE / f"npm-{digest[:12]}"
     with debian.locked(directory):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from anchor.raft import (
     AppendEntries,
@@ -17,8 +16,6 @@ from anchor.raft import (
 )
 from tests.support.raft.harness import Cluster
 from tests.support.raft.server import Server
-
-M = TypeVar("M", bound="Message")
 
 
 def entries_from(index: int, terms: Sequence[int]) -> tuple[Entry, ...]:
@@ -113,7 +110,7 @@ def timeout_now(term: int, *, sender: str = "n2", recipient: str = "n1") -> Time
     return TimeoutNow(term=term, sender=sender, recipient=recipient)
 
 
-def response_to(server: Server, message: Message, kind: type[M]) -> M:
+def response_to[M: Message](server: Server, message: Message, kind: type[M]) -> M:
     """Deliver ``message`` to ``server`` and return its only response of type ``kind``."""
     server.network.take_sent()
     server.step(message)
@@ -133,7 +130,7 @@ def append_response_to(server: Server, message: AppendEntries) -> AppendEntriesR
     return response_to(server, message, AppendEntriesResponse)
 
 
-def sent(cluster: Cluster, kind: type[M], *, recipient: str | None = None) -> list[M]:
+def sent[M: Message](cluster: Cluster, kind: type[M], *, recipient: str | None = None) -> list[M]:
     """Return the messages of ``kind`` sent since the last call. They stay in flight."""
     messages = [m for m in cluster.network.take_sent() if isinstance(m, kind)]
     return [m for m in messages if recipient is None or m.recipient == recipient]

@@ -8,11 +8,10 @@ flight.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TypeAlias
 
 from anchor.raft import Message
 
-MessageFilter: TypeAlias = Callable[[Message], bool]
+type MessageFilter = Callable[[Message], bool]
 
 
 def everything(_: Message) -> bool:

@@ -9,8 +9,6 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.unpacking import unpack
-
 ROOT = Path(__file__).resolve().parents[3]
 CACHE = ROOT / ".cache"
 
@@ -95,7 +93,7 @@ def _unpack(packed: bytes, directory: Path) -> None:
     with tempfile.TemporaryDirectory(dir=CACHE) as temporary:
         unpacked = Path(temporary) / "unpacked"
         with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-            unpack(archive, unpacked)
+            archive.extractall(unpacked, filter="data")
         try:
             unpacked.rename(directory)
         except OSError:

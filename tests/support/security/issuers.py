@@ -26,6 +26,7 @@ class FakeIssuer:
     def __init__(self, name="corp", url="https://id.example.com", key_id="k1", algorithm="ES256"):
         self.name, self.url, self.key_id, self.algorithm = name, url, key_id, algorithm
         self.private_key = private_key(algorithm, key_id)
+        self.signing_key = jwt.Key.load(self.private_key, algorithm)
 
     @property
     def key_set(self):
@@ -49,4 +50,4 @@ class FakeIssuer:
             {name: value for name, value in each.items() if value is not None}
             for each in ({**usual, **claims}, {"kid": self.key_id, **(header or {})})
         )
-        return jwt.encode(claims, self.private_key, self.algorithm, header)
+        return jwt.encode(claims, self.signing_key, headers=header)

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from queue import Queue
-from typing import TypeVar
 
 from anchor.http2.grpc_framing import CallFailed
 from anchor.raft.configuration import Member
@@ -48,8 +47,6 @@ from anchor.transport.outgoing.channel import Channel, Stream
 CLUSTER = "cluster-of-tests"
 TIMEOUT_SECONDS = 60.0  # long enough that only a hang reaches it, even on a busy machine
 OPTIONS = TransportOptions(silence_timeout_ms=600, ping_interval_ms=300)
-
-M = TypeVar("M")
 
 
 def incarnation_of(member_id: str) -> int:
@@ -119,7 +116,9 @@ class FakeNode:
         self.before_join: Callable[[], object] = lambda: None
         self._changed = threading.Condition()
 
-    def wait_until(self, condition: Callable[[], M], timeout_seconds: float = TIMEOUT_SECONDS) -> M:
+    def wait_until[M](
+        self, condition: Callable[[], M], timeout_seconds: float = TIMEOUT_SECONDS
+    ) -> M:
         """Wait until the condition is true and return its value."""
         deadline = time.monotonic() + timeout_seconds
         with self._changed:
@@ -129,12 +128,12 @@ class FakeNode:
                 self._changed.wait(min(remaining, 0.02))
         return result
 
-    def _record(self, records: list[M], item: M) -> None:
+    def _record[M](self, records: list[M], item: M) -> None:
         with self._changed:
             records.append(item)
             self._changed.notify_all()
 
-    def of_type(self, kind: type[M]) -> list[M]:
+    def of_type[M](self, kind: type[M]) -> list[M]:
         """Return the received messages of this type, in order."""
         return [message for message in self.received if isinstance(message, kind)]
 

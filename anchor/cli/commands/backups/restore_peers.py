@@ -39,7 +39,7 @@ def peers_bootstrap_alone(settings: Settings, peers: Sequence[str], bootstrap_ex
             own |= {each for each in others if each.port == settings.port and _is_local(each)}
         else:
             own |= _resolve(join_address(settings.host, settings.port))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     # One name may stand for all nodes, and one node may have an address in each family.
     node_count = max(Counter(each.family for each in others).values())

@@ -29,7 +29,7 @@ def compact(client: Client, plan: RunSubcommand) -> int:
     """Discard the history before a point, and optionally erase its values from all members."""
     try:
         return _compact(client, plan)
-    except (NoLeader, Unreachable, CommitUnknown):
+    except NoLeader, Unreachable, CommitUnknown:
         seconds = min(client.timeout, _DIAGNOSIS_SECONDS)
         with suppress(ClientError), reading("/cluster"):  # It needs no quorum.
             for member in client.administer("GET", "/cluster", timeout=seconds)["missing"]:

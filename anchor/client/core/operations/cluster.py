@@ -197,7 +197,7 @@ class ClusterOperations(BaseOperations):
             seconds = min(budget.remaining, LEADER_STATUS_SECONDS)
             try:
                 status = await self.status(endpoint, timeout=seconds)
-            except (ClientError, ValueError):
+            except ClientError, ValueError:
                 continue
             # Another cluster may have a member with the same ID.
             is_same_cluster = status.get("cluster_id") == known_status.get("cluster_id")

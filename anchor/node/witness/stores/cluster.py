@@ -47,7 +47,7 @@ class _Response(NamedTuple):
     def fields(self) -> dict[str, Any]:
         try:
             fields = json.loads(self.body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return {}
         return fields if isinstance(fields, dict) else {}
 
@@ -185,7 +185,7 @@ class ClusterBackend:
             raise _UnavailableError(f"{origin} did not respond in time") from None
         except OSError as error:
             raise _UnavailableError(f"{origin}: {describe_error(error)}") from None
-        except (http.client.HTTPException, ValueError):
+        except http.client.HTTPException, ValueError:
             raise _UnavailableError(f"{origin} sent no valid HTTP response") from None
         if response.status >= 500 or response.status == 429:
             raise _UnavailableError(_describe(response))
