@@ -1,8 +1,7 @@
 """Build ``anchor.pyz``: anchor and its dependencies in one executable zip file.
 
 ``python3 build_zipapp.py [--arch ARCH] [--output FILE]`` needs only Python with ``venv`` (see
-``.build/interpreters.py``) and a package index. The file runs on the CPython that
-``.python-version`` names.
+``.build/interpreters.py``) and a package index. The file runs on CPython ``cpython.VERSION``.
 
 1. Create a private virtual environment with pip and the tools in ``.build/tools.txt``.
 2. Download the wheels for each architecture, verifying the hashes in
@@ -306,7 +305,7 @@ def fill_context(context: Path, standalone: "Path | None") -> None:
         move_into_place(standalone, context / FILE.name)
         return
     with tarfile.open(context / "source.tar", "w", dereference=True) as source:
-        for name in ("build_zipapp.py", ".python-version", ".build", "anchor"):
+        for name in ("build_zipapp.py", ".build", "anchor"):
             source.add(ROOT / name, name, filter=lambda e: None if "__pycache__" in e.name else e)
 
 

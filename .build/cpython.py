@@ -18,7 +18,7 @@ from pathlib import Path
 
 from environments import LOCKS, ROOT, BuildError, create_environment, install, report, start
 
-VERSION = (ROOT / ".python-version").read_text().strip()
+VERSION = "3.14"  # rocksdict has no wheel for a later one
 LOCK = LOCKS / "cpython.sha256"
 SUBDIRS = {"x86_64": "linux-64", "aarch64": "linux-aarch64"}
 # "cp314" is the build with the GIL. Some wheels need the C++ library.

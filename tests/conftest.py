@@ -38,7 +38,10 @@ pytest_plugins = [
 ]
 
 # A busy machine must not fail a test. A failure prints the data that reproduces it.
-settings.register_profile("anchor", max_examples=scaled(100), deadline=None, print_blob=True)
+# In CI, Hypothesis would derandomize by default, and so ignore TEST_SEED.
+settings.register_profile(
+    "anchor", max_examples=scaled(100), deadline=None, print_blob=True, derandomize=False
+)
 settings.load_profile("anchor")
 
 # A shell makes background jobs ignore SIGINT, and nohup ignores SIGHUP. Every process that the

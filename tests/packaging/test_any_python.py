@@ -95,8 +95,7 @@ def test_a_wrong_or_missing_package_is_reported_and_not_cached(
             self.wfile.write(b"not a package")
 
     shutil.copytree(ROOT / ".build", tmp_path / ".build")
-    for name in ("build_zipapp.py", ".python-version"):
-        shutil.copy(ROOT / name, tmp_path)
+    shutil.copy(ROOT / "build_zipapp.py", tmp_path)
     with HTTPServer(("127.0.0.1", 0), Mirror) as mirror:
         threading.Thread(target=mirror.serve_forever).start()
         try:

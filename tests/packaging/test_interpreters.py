@@ -80,6 +80,7 @@ def test_a_python_without_ensurepip_gets_an_installation_hint(
         build_zipapp.switch_if_needed([])
 
 
-def test_pyproject_requires_the_same_python_versions() -> None:
+def test_the_project_names_the_version_of_the_build() -> None:
+    assert (ROOT / ".python-version").read_text() == f"{build_zipapp.cpython.VERSION}\n"
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     assert project["requires-python"] == ">=3.14,<3.15"

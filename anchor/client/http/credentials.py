@@ -212,7 +212,7 @@ def find_credentials(
     return tuple(dict.fromkeys(map(credentials.resolve, endpoints))), credentials
 
 
-async def open_connection[S, C: "Connection"](
+async def open_connection[S, C: Connection](
     endpoint: str,
     credentials: Credentials | None,
     open_transport: Callable[[ssl.SSLContext | None], Awaitable[S]],

@@ -26,7 +26,10 @@ class FakeIssuer:
     def __init__(self, name="corp", url="https://id.example.com", key_id="k1", algorithm="ES256"):
         self.name, self.url, self.key_id, self.algorithm = name, url, key_id, algorithm
         self.private_key = private_key(algorithm, key_id)
-        self.signing_key = jwt.Key.load(self.private_key, algorithm)
+
+    @property
+    def signing_key(self):
+        return jwt.Key.load(self.private_key, self.algorithm)
 
     @property
     def key_set(self):
