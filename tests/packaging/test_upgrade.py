@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster.network import Network
-from tests.support.packaging.built_file import ROOT
+from tests.support.packaging.built_file import PATH, ROOT
 from tests.support.ports import free_ports
 from tests.support.programs.debian import require_packages
 from tests.support.released.versions import RELEASED, sources_of
@@ -224,12 +224,13 @@ def test_hosts_without_python_keep_the_standalone_file(tmp_path, pyz, standalone
         assert "All hosts run" in hosts.upgrade(standalone)
 
 
-def test_nothing_is_changed_if_a_host_is_not_ready(tmp_path: Path, pyz: Path) -> None:
+def test_nothing_is_changed_if_a_host_is_not_ready(pyz: Path) -> None:
     """Without any host, the script prints its usage."""
-    environment = os.environ | {"AT": f"HOST:{free_ports(1)[0]}", "PATH": f"{tmp_path}:/usr/bin"}
+    environment = os.environ | {"AT": f"HOST:{free_ports(1)[0]}", "PATH": PATH}
     for words, code, message in (
         ((pyz,), 2, "bash upgrade.sh ./anchor.pyz host1 host2 host3"),
-        ((pyz, "127.0.0.1"), 1, "Nothing was changed"),
+        (("/bin/false", "127.0.0.1"), 1, "Nothing was changed: fix this machine"),
+        ((pyz, "127.0.0.1"), 1, "Nothing was changed: fix the cluster"),
     ):
         done = subprocess.run(
             [SCRIPT, *words], env=environment, capture_output=True, text=True, check=False
