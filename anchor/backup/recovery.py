@@ -86,6 +86,7 @@ from anchor.storage.ownership import FILE_SYSTEM_ENTRIES, check_owner
 from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.state.database import RocksState
 from anchor.storage.torn_tails import without_torn_tails
+from anchor.system.file_status import exists, is_dir
 from anchor.system.fsync import sync_directory, sync_file
 
 if TYPE_CHECKING:
@@ -147,7 +148,7 @@ def rehearse(survivor: Survivor) -> Rehearsal:
 def _locked(path: Path) -> Iterator[ExitStack]:
     """Lock a stopped node's directory, and convert each OSError to a StorageError."""
     try:
-        if not (path / LOCK_FILE).exists() or not (path / RAFT_DATABASE).exists():
+        if not exists(path / LOCK_FILE) or not exists(path / RAFT_DATABASE):
             raise ForeignDirectoryError(f"{path}: holds no node's data; give the --dir of a node")
         check_owner(path)
         with ExitStack() as resources:
@@ -317,7 +318,7 @@ def _copy_tree(source: Path, target: Path, linker: TableLinker) -> None:
     for item in source.iterdir():
         if item.name in _NOT_COPIED or item.name.startswith(_ORIGINAL_PREFIX):
             continue
-        if item.is_dir():
+        if is_dir(item):
             _copy_tree(item, target / item.name, linker)
         elif item.suffix in DATA_SUFFIXES:
             linker.share([item], target)

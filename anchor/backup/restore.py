@@ -48,6 +48,7 @@ from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.storage.ownership import FILE_SYSTEM_ENTRIES, check_owner
 from anchor.storage.state.database import BulkState
 from anchor.storage.torn_tails import without_torn_tails
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
@@ -157,7 +158,7 @@ def check_protocol(backup: BackupReader) -> None:
 
 def check_empty(path: Path) -> None:
     """Raise ForeignDirectoryError if restoring to this directory would overwrite data."""
-    if not path.exists():
+    if not exists(path):
         return
     check_owner(path)
     names = {entry.name for entry in path.iterdir()} - FILE_SYSTEM_ENTRIES

@@ -91,8 +91,7 @@ def _decrypt(value: bytes, identity: str | os.PathLike[str] | None) -> bytes:
 
 
 def _identities_in(path: Path) -> list[tuple[str, object]]:
-    is_file = os.path.isfile(path)  # noqa: PTH113 - Path.is_file can raise PermissionError
-    return read_identities(path) if is_file else _read_pipe(path)
+    return read_identities(path) if path.is_file() else _read_pipe(path)
 
 
 def decrypt_fully(key: bytes, value: bytes, identity: Path | None) -> bytes:

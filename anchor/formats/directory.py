@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.conventions.text import printable
 from anchor.formats.text import Findings, ImportFormatError, binary_line
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
+from anchor.system.file_status import is_dir, is_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -75,7 +76,7 @@ def _directory(
         return _entries(walk, name, _volume_entries(directory, version), ancestors, found)
 
     data = directory / _DATA
-    is_copy = data.is_dir() and any(directory.glob("..[0-9]*_*"))  # as by cp -rL
+    is_copy = is_dir(data) and any(directory.glob("..[0-9]*_*"))  # as by cp -rL
     if (data.is_symlink() or is_copy) and _real(data).parent == directory:
         return _one_version(data, read, findings)
     return _entries(walk, name, directory.iterdir(), ancestors, findings)
@@ -128,10 +129,10 @@ def _entries(
             reason = "it is a link out of the directory"
         elif real in ancestors:
             reason = "it is a link to a directory that contains it"
-        elif path.is_dir():
+        elif is_dir(path):
             if not path.is_symlink() or _follows(walk, path):
                 yield from _directory(walk, name, (*ancestors, real), found)
-        elif path.is_file():
+        elif is_file(path):
             with path.open("rb") as file:
                 value = file.read(MAX_VALUE_BYTES_LIMIT + 1)
             if len(value) > MAX_VALUE_BYTES_LIMIT:

@@ -8,7 +8,6 @@ warning is logged.
 from __future__ import annotations
 
 import logging
-import os
 import ssl
 import time
 from dataclasses import dataclass
@@ -177,8 +176,7 @@ def _check_identity(peer: ValidFiles, identities: Identities, node_id: str) -> N
 def _check_directory(certificate: Path, node_id: str) -> None:
     """Reject the parent directory of all nodes' directories, which is a common mistake."""
     node_directory = certificate.parent / node_id
-    exists = os.path.exists  # unlike Path.exists, it does not raise PermissionError
-    if not exists(certificate) and exists(node_directory / certificate.name):
+    if not certificate.exists() and (node_directory / certificate.name).exists():
         reject(
             certificate.parent,
             f"holds the directories of all nodes; this node's is {node_directory}",

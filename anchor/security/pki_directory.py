@@ -24,6 +24,7 @@ from anchor.security.certificates import (
 from anchor.security.names import escape_name
 from anchor.security.private_files import Contents, create_directory, replace_files
 from anchor.security.users import hash_token, new_token
+from anchor.system.file_status import exists, is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -47,7 +48,7 @@ class PkiError(Exception):
 
 def create(directory: Path, nodes: Mapping[str, Iterable[str]]) -> list[Path]:
     """Create a CA, the administrator token and a directory per node (``nodes``: hosts by id)."""
-    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+    if exists(directory) and (not is_dir(directory) or any(directory.iterdir())):
         raise PkiError(f"{directory} already exists; add to it with secure add, or name another")
     ca = CertificateAuthority.new()
     ca_files = {names.CA_FILE: ca.pair.certificate, names.CA_KEY_FILE: ca.pair.key}
@@ -72,7 +73,7 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
     renewed: dict[Path, KeyPair] = {}
     for node_id, hosts in nodes.items():
         subdirectory = directory / (ANY_NODE_DIRECTORY if node_id == names.ANY_NODE else node_id)
-        if (old := subdirectory / names.NODE_FILES[0]).exists():
+        if exists(old := subdirectory / names.NODE_FILES[0]):
             renewed[subdirectory] = _with_more_hosts(ca, old, hosts)
             continue
         new_files[subdirectory] = _certificate_files(
@@ -87,7 +88,7 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
             ca, pair, names.USER_FILES
         )
     for subdirectory in new_files:
-        if subdirectory.exists():
+        if exists(subdirectory):
             word = quote(str(directory))
             raise PkiError(f"{subdirectory} already exists; renew it with secure renew {word}")
     for subdirectory, contents in new_files.items():
@@ -147,11 +148,11 @@ def replace_administrator(directory: Path) -> list[Path]:
     """
     subdirectories = [old.parent for old in sorted(directory.glob(f"*/{names.ADMIN_HASH_FILE}"))]
     new_files = _new_admin_files()
-    if not directory.exists():
+    if not exists(directory):
         create_directory(directory, _GITIGNORE | new_files)
         return [directory]
     marker_files = names.ADMIN_HASH_FILE, names.NODE_FILES[0]
-    if not (subdirectories or any((directory / name).exists() for name in marker_files)):
+    if not (subdirectories or any(exists(directory / name) for name in marker_files)):
         raise PkiError(f"{directory} has no node certificate; use the output of secure new")
     replace_files(directory, new_files)
     for subdirectory in subdirectories:

@@ -23,6 +23,7 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync, sync_ancestors, sync_directory
 
 Contents = dict[str, bytes]
@@ -63,7 +64,7 @@ def replace_files(directory: Path, contents: Contents) -> None:
 
 def _switch_through_links(directory: Path, contents: Contents) -> None:
     paths = [directory / name for name in contents]
-    _make_current(directory, {path.name: path.read_bytes() for path in paths if path.exists()})
+    _make_current(directory, {path.name: path.read_bytes() for path in paths if exists(path)})
     for path in paths:
         _link(path, _CURRENT / path.name)
     _make_current(directory, contents)
@@ -94,7 +95,7 @@ def _write(path: Path, content: bytes, destination: Path) -> None:
     """Write and sync a new file that will take the place of ``destination``."""
     mode = 0o644 if destination.suffix == ".crt" else 0o600
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
-        if destination.exists() and os.geteuid() == 0:  # the node may run as another user
+        if exists(destination) and os.geteuid() == 0:  # the node may run as another user
             previous = destination.stat()
             with suppress(OSError):
                 os.fchown(file.fileno(), previous.st_uid, previous.st_gid)

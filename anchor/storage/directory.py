@@ -45,6 +45,7 @@ from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.state.database import RocksState
 from anchor.storage.torn_tails import discard_torn_tails
 from anchor.system.failpoints import point
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync_ancestors, sync_directory
 
 if TYPE_CHECKING:
@@ -476,12 +477,12 @@ class DataDirectory:
     def _is_new(self) -> bool:
         """Return whether the directory is empty, or holds only an interrupted creation."""
         mark_path = self.path / MARK_FILE
-        exists = mark_path.exists()
+        has_mark = exists(mark_path)
         # The mark is empty or zero-filled if its own creation was interrupted.
-        if exists and any(mark_path.read_bytes()) and any(SyncMark.read(mark_path)):
+        if has_mark and any(mark_path.read_bytes()) and any(SyncMark.read(mark_path)):
             return False
         if not inspection.is_empty(self.path / RAFT_DATABASE):
-            raise CorruptionError(mark_path, "is damaged" if exists else "is missing")
+            raise CorruptionError(mark_path, "is damaged" if has_mark else "is missing")
         if any((self.path / STATE).rglob("*.sst")):
             raise CorruptionError(self.path / RAFT_DATABASE, "is missing")
         return True

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from anchor.settings import DISK_FULL_ERRORS
 from anchor.storage.errors import DiskFullError
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync_file
 
 if TYPE_CHECKING:
@@ -35,7 +36,7 @@ class TableLinker:
 
         Raises FileNotFoundError for a deleted table, DiskFullError, or another OSError.
         """
-        missing = [table for table in tables if not (directory / table.name).exists()]
+        missing = [table for table in tables if not exists(directory / table.name)]
         if not self.is_copying:
             missing = self._link(missing, directory)
         if missing:

@@ -28,6 +28,7 @@ from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.rocksdb_files.framing import check_checksums
 from anchor.storage.rocksdb_files.manifest import current_manifest, replayed_files
 from anchor.storage.rocksdb_files.write_ahead_logs import check_write_ahead_logs
+from anchor.system.file_status import exists
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -119,7 +120,7 @@ def read_generation(database: RaftDatabase) -> int:
 def is_empty(path: Path) -> bool:
     """Return whether the database holds only what an interrupted creation leaves. Blocking."""
     # Column families are made one by one, after the database itself.
-    if not (path / "CURRENT").exists() or not rocks.has_raft_families(path):
+    if not exists(path / "CURRENT") or not rocks.has_raft_families(path):
         return not any(
             file.suffix == ".sst" or (file.suffix == ".log" and file.stat().st_size > 0)
             for file in path.rglob("*")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from anchor.settings import LOCK_FILE
 from anchor.storage.errors import ForeignDirectoryError
+from anchor.system.file_status import exists, is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -46,7 +47,7 @@ def make_private(directory: Path, children: Iterable[str]) -> str | None:
 
 def _restrict(path: Path) -> None:
     with suppress(OSError):
-        path.chmod(0o700 if path.is_dir() else 0o600)
+        path.chmod(0o700 if is_dir(path) else 0o600)
 
 
 def check_owner(directory: Path) -> None:
@@ -56,7 +57,7 @@ def check_owner(directory: Path) -> None:
     because the directory itself may belong to root.
     """
     lock = directory / LOCK_FILE
-    owner = (lock if lock.exists() else directory).stat().st_uid
+    owner = (lock if exists(lock) else directory).stat().st_uid
     if os.geteuid() == 0 and owner != 0:
         raise ForeignDirectoryError(
             f"{directory}: belongs to user {user_name(owner)}, and you are root; "

@@ -45,6 +45,7 @@ from anchor.storage.errors import DiskFullError, translate
 from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.rocksdb_files.framing import check_kinds
 from anchor.storage.rocksdb_files.manifest import replayed_files
+from anchor.system.file_status import exists
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -287,7 +288,7 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
 
 def _open(path: Path, options: Options, families: dict[str, Options], *, read_only: bool) -> Rdict:
     access = AccessType.read_only(False) if read_only else AccessType.read_write()
-    if (path / "CURRENT").exists():
+    if exists(path / "CURRENT"):
         for file in replayed_files(path):
             check_kinds(file)
     try:

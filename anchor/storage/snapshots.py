@@ -41,6 +41,7 @@ from anchor.storage.snapshot_manifest import (
 )
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync, sync_directory, sync_file
 
 if TYPE_CHECKING:
@@ -163,7 +164,7 @@ class SnapshotStore:
         for directory in (temporary / STATE, temporary):
             sync_directory(directory)
         path = self.path / _name(manifest.metadata)
-        if path.exists():  # the state at one entry is unique, so it is the same snapshot
+        if exists(path):  # the state at one entry is unique, so it is the same snapshot
             return self._load(path)
         point("rename.before")
         temporary.rename(path)
@@ -235,7 +236,7 @@ class SnapshotStore:
     def find(self, metadata: SnapshotMetadata) -> Snapshot | None:
         """Return the snapshot with this metadata, or None. Raises CorruptionError."""
         path = self.path / _name(metadata)
-        return self._load(path) if path.exists() else None
+        return self._load(path) if exists(path) else None
 
     def install_bytes(self, manifest: SnapshotManifest) -> int:
         """Return the extra disk space needed to build a state from the snapshot. Non-blocking."""

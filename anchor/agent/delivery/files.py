@@ -22,6 +22,7 @@ from anchor.conventions.text import printable
 from anchor.formats.keys import Keys, RenderError
 from anchor.formats.writers import content_of
 from anchor.system import fsync
+from anchor.system.file_status import exists, is_dir, is_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -76,8 +77,8 @@ def write_files(directory: Path, files: dict[str, bytes]) -> None:
     Nothing is written if something else is in the way of a file.
     """
     for path in (directory / name for name in files):
-        is_taken = path.exists() and not path.is_file()
-        if is_taken or any(each.exists() and not each.is_dir() for each in path.parents):
+        is_taken = exists(path) and not is_file(path)
+        if is_taken or any(exists(each) and not is_dir(each) for each in path.parents):
             raise DeliveryError(
                 f"cannot write {printable(str(path), 300)}: it is not a regular file, or a file is "
                 "in the place of its directory; remove that, or name another directory"
@@ -113,9 +114,9 @@ class Destination:
 
     def check_type(self) -> None:
         """Raise DeliveryError if something of another type has the path."""
-        if self.is_directory and self.path.exists() and not self.path.is_dir():
+        if self.is_directory and exists(self.path) and not is_dir(self.path):
             raise DeliveryError(f"{self.path} is not a directory, which --format dir needs")
-        if not self.is_directory and self.path.exists() and not self.path.is_file():
+        if not self.is_directory and exists(self.path) and not is_file(self.path):
             raise DeliveryError(f"{self.path} is not a regular file; name one, or use --format dir")
 
     def files_of(self, content: Content) -> dict[str, File]:
@@ -150,7 +151,7 @@ class Destination:
         """Like ``write``, but also for files that have this content already."""
         changed = {self._path_of(name): file for name, file in files.items()}
         root = self.real_path if self.is_directory else self.real_path.parent
-        if self.is_directory and not root.exists():
+        if self.is_directory and not exists(root):
             self._make_directory(root)
             fsync.sync_directory(root.parent)
         staged: dict[Path, Path] = {}
@@ -171,7 +172,7 @@ class Destination:
                 _remove(temporary)
             raise
         directories = {each for path in changed for each in (root, *_parents_below(root, path))}
-        for directory in filter(Path.is_dir, directories):
+        for directory in filter(is_dir, directories):
             fsync.sync_directory(directory)
 
     @contextlib.contextmanager
@@ -209,7 +210,7 @@ class Destination:
 
     def _make_directory(self, path: Path) -> None:
         """Create a directory that those can enter who may read the new files."""
-        if not path.is_dir():
+        if not is_dir(path):
             path.mkdir(0o700)
             readers = self.mode & 0o044
             path.chmod(path.stat().st_mode & stat.S_ISGID | 0o700 | readers | readers >> 2)
@@ -263,7 +264,7 @@ def _delete(root: Path, path: Path) -> None:
 
 def _remove(path: Path) -> None:
     with contextlib.suppress(OSError):
-        if path.is_dir():
+        if is_dir(path):
             shutil.rmtree(path)
         else:
             path.unlink()

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from anchor.agent.delivery.files import OWN_PREFIX, PRIVATE, Destination, File, explained
 from anchor.agent.delivery.target import DeliveryError
 from anchor.system import fsync
+from anchor.system.file_status import exists, is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -46,8 +47,8 @@ class Journal:
         path = destination.real_path
         name = f"{OWN_PREFIX}{path.name}.state"
         # A volume may be all that is writable, and all that outlasts a container.
-        is_inside = path.is_dir() and (
-            (path / name).exists() or path.is_mount() or not os.access(path.parent, os.W_OK)
+        is_inside = is_dir(path) and (
+            exists(path / name) or path.is_mount() or not os.access(path.parent, os.W_OK)
         )
         self.directory = path if is_inside else path.parent
         self._file = Destination(self.directory / name, PRIVATE, is_directory=False)

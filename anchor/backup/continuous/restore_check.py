@@ -19,6 +19,7 @@ import gevent
 from anchor.backup.timelines import Marker
 from anchor.storage.directory import RESTORE_CHECK_DIRECTORY
 from anchor.system.child_process import Worker, WorkerError, WorkerTimeoutError
+from anchor.system.file_status import exists
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -84,7 +85,7 @@ class RestoreCheck:
 
     def remove_scratch(self) -> None:
         """Delete the restored state, which a crash may have left too. Blocks this greenlet."""
-        if self._scratch.exists():
+        if exists(self._scratch):
             gevent.get_hub().threadpool.apply(shutil.rmtree, (self._scratch, True))
 
     def _check(self, timeline: str, sample: StateSample) -> None:

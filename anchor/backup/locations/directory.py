@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.backup.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
 from anchor.system import mounts, shared_directory
+from anchor.system.file_status import exists, is_dir
 from anchor.system.fsync import sync, sync_directory
 
 if TYPE_CHECKING:
@@ -122,7 +123,7 @@ class DirectoryLocation:
                     yield StoredObject(name, status.st_size, status.st_mtime)
 
     def _make_directory(self, path: Path) -> None:
-        if path != self.path and not path.is_dir():
+        if path != self.path and not is_dir(path):
             self._make_directory(path.parent)
             with suppress(FileExistsError):
                 shared_directory.make_directory(path, self._mode)
@@ -144,7 +145,7 @@ class DirectoryLocation:
         except OSError as error:
             problem = _PROBLEMS.get(error.errno or 0, Problem.DOWN)
             reason = error.strerror or str(error)
-            if problem is Problem.MISSING and not self.path.is_dir():
+            if problem is Problem.MISSING and not is_dir(self.path):
                 name, reason = "", f"{reason}; create or mount it"
             elif error.errno == errno.EACCES and os.geteuid() == 0:
                 reason += "; NFS denies root by default (root_squash), so run as the files' owner"
@@ -176,7 +177,7 @@ def _publish(temporary: Path, path: Path) -> bool:
     except FileExistsError:
         return False
     except OSError:  # the file system has no hard links
-        if path.exists():
+        if exists(path):
             return False
         temporary.rename(path)
     return True

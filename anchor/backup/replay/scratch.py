@@ -22,6 +22,7 @@ from anchor.fsm.replay import ReplayMachine, set_compacted
 from anchor.storage.errors import DiskFullError, StorageError, translate_os
 from anchor.storage.hard_links import TableLinker
 from anchor.storage.state.database import BulkState, RocksState
+from anchor.system.file_status import exists
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -133,7 +134,7 @@ def _remove_abandoned(parent: Path) -> None:
     for directory in parent.glob(f"{PREFIX}*"):
         with suppress(OSError):
             # Its owner creates the database only after locking it.
-            if directory.lstat().st_uid == os.getuid() and (directory / _STATE).exists():
+            if directory.lstat().st_uid == os.getuid() and exists(directory / _STATE):
                 with _locked(directory) as is_abandoned:
                     if is_abandoned:
                         shutil.rmtree(directory)

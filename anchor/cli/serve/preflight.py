@@ -21,6 +21,7 @@ from anchor.conventions.text import printable
 from anchor.security.tls_marker import requires_tls
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, S3_SCHEME, join_address
 from anchor.system import listening
+from anchor.system.file_status import exists, is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -118,7 +119,7 @@ def check_directory(directory: Path) -> None:
     except FileExistsError:
         raise StartError(f"--dir {shown}: is not a directory. Choose another --dir.") from None
     except OSError as error:
-        if error.errno in DISK_FULL_ERRORS and (directory / LOCK_FILE).exists():
+        if error.errno in DISK_FULL_ERRORS and exists(directory / LOCK_FILE):
             return
         raise StartError(f"--dir {shown}: {_write_error(error, directory)}") from None
 
@@ -289,7 +290,7 @@ def check_cluster(plan: RunCluster) -> None:
     _collect_errors(errors, check_witness_files, plan.nodes[0])
     _collect_errors(errors, _create_witness_directory, plan.nodes[0])
     size = len(plan.nodes)
-    extra = [n for n in range(size + 1, 10) if (plan.directory / f"node{n}").is_dir()]
+    extra = [n for n in range(size + 1, 10) if is_dir(plan.directory / f"node{n}")]
     if extra:
         errors.append(
             f"--cluster {size}: {plan.directory} also holds the data of node{extra[-1]}. "

@@ -19,6 +19,7 @@ from anchor.cli.serve.systemd import AWS_FILE, DATA_DIRECTORY, NAME, STATE, UNIT
 from anchor.cli.terminal.errors import StartError, describe_file_error, print_error, print_note
 from anchor.settings import LOCK_FILE
 from anchor.system import accounts
+from anchor.system.file_status import exists, is_dir
 from anchor.system.mounts import check_mounted
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ def for_data(directory: Path, *, creates: bool = False) -> Iterator[bool]:
 
 def _installed() -> _Service | None:
     """Return the service, with the changes of ``systemctl edit``, if root can act as its user."""
-    if os.geteuid() != 0 or not UNIT.exists():
+    if os.geteuid() != 0 or not exists(UNIT):
         return None
     properties = "--property=User,Group,SupplementaryGroups,SubState"
     try:
@@ -116,7 +117,7 @@ def _is_denied(path: Path, mode: int) -> bool:
     """Return whether this process may not use a path, or may not read a directory's entries."""
     try:
         path.stat()
-        entries = list(path.iterdir()) if mode == os.R_OK and path.is_dir() else []
+        entries = list(path.iterdir()) if mode == os.R_OK and is_dir(path) else []
     except OSError as error:
         return isinstance(error, PermissionError)
     return not all(os.access(each, mode) for each in (path, *entries))
@@ -138,7 +139,7 @@ def _prepare_directory(service: _Service) -> None:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             if os.access(directory, os.W_OK):
                 return
-        missing = [parent for parent in reversed(directory.parents) if not parent.exists()]
+        missing = [parent for parent in reversed(directory.parents) if not exists(parent)]
         for path in (*missing, directory):
             path.mkdir(mode=0o700, exist_ok=True)
             if all(entry.name == "lost+found" for entry in path.iterdir()):

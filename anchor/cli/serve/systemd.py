@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.terminal.errors import StartError, describe_file_error
 from anchor.conventions.files import KEEP_BYTES, read_text
 from anchor.system import accounts
+from anchor.system.file_status import is_dir
 from anchor.system.interpreter import is_standalone
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ def read_optional(path: Path) -> str:
 
 def check(subcommand: str) -> None:
     """Raise StartError unless this process is root on a machine booted with systemd."""
-    if not _BOOTED.is_dir():
+    if not is_dir(_BOOTED):
         raise StartError(
             f"{subcommand}: requires systemd, which is not running here; use another process "
             "manager to start the node with the same flags (see: anchor.pyz help deploy)"

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 from anchor.conventions.text import printable_lines
+from anchor.system.file_status import exists, is_file
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
@@ -72,7 +73,7 @@ def open_output(name: str) -> Iterator[BinaryIO]:
     if is_standard_output(name):
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
-    elif path.exists() and not path.is_file():
+    elif exists(path) and not is_file(path):
         with path.open("wb") as opened:
             if opened.isatty():
                 with BufferedWriter(GuardedOutput(opened.fileno(), name, "utf-8")) as terminal:

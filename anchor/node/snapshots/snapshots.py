@@ -24,6 +24,7 @@ from anchor.node.recorders.timing import Histogram
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, DiskFullError, StorageError
 from anchor.storage.log.rocks_log import max_log_bytes
+from anchor.system.file_status import exists
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -420,7 +421,7 @@ class SnapshotManager:
         newest = self.newest
         removed = self._directory.snapshots.set_aside(newest, paths) if newest else []
         paths.update(removed)
-        paths.intersection_update([path for path in paths if path.exists()])
+        paths.intersection_update([path for path in paths if exists(path)])
         for path in removed:
             gevent.get_hub().threadpool.apply(shutil.rmtree, (path,), {"ignore_errors": True})
         return not paths

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.fsm.encoding.fast_path import read_varint
 from anchor.storage.errors import CorruptionError
 from anchor.storage.rocksdb_files.framing import records
+from anchor.system.file_status import is_dir, is_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -110,14 +111,14 @@ def current_manifest(database: Path) -> Path:
     try:
         name = current.read_text("ascii")
     except FileNotFoundError:
-        missing = current if database.is_dir() else database
+        missing = current if is_dir(database) else database
         raise CorruptionError(missing, "is missing") from None
     except UnicodeDecodeError:
         name = ""
     if not _CURRENT.fullmatch(name):
         raise CorruptionError(current, "does not name a manifest")
     manifest = database / name.rstrip("\n")
-    if not manifest.is_file():
+    if not is_file(manifest):
         raise CorruptionError(manifest, "is missing")
     return manifest
 

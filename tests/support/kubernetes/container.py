@@ -13,6 +13,7 @@ import os
 import signal
 import socket
 import sys
+import warnings  # noqa: F401 - os.execvpe would import it from the container's root
 from pathlib import Path
 from typing import NamedTuple
 

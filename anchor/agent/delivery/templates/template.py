@@ -167,7 +167,7 @@ class _Loader(jinja2.BaseLoader):
 
     def get_source(self, environment: jinja2.Environment, template: str) -> Any:  # noqa: ARG002 - Jinja2's signature
         path = self._directory.joinpath(*split_template_path(template))  # which rejects ..
-        if not os.path.isfile(path):  # noqa: PTH113 - Path.is_file can raise OSError
+        if not os.path.isfile(path):  # noqa: PTH113 - any error means that it is not found
             raise jinja2.TemplateNotFound(template)
         return self.read(path), str(path), None
 

@@ -30,6 +30,7 @@ from anchor.security.names import (
     linked_directory,
     set_default_directory,
 )
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync_ancestors, sync_directory
 
 if TYPE_CHECKING:
@@ -117,7 +118,7 @@ def _admin_token_message(directory: Path) -> str:
     token = directory / ADMIN_TOKEN_FILE
     shown_id = token_id(hash_token(token.read_bytes().strip()))
     lines = [f"New administrator token: {_display_path(token)} (ID {shown_id} in 'token list')."]
-    if (directory / CA_FILE).exists():
+    if exists(directory / CA_FILE):
         lines += [*_activation_steps(directory), *_make_default(directory)]
     else:
         word = shlex.quote(_display_path(directory))
@@ -134,7 +135,7 @@ def _activation_steps(directory: Path) -> list[str]:
 
     if directory.resolve() == CERTIFICATE_DIRECTORY.resolve():
         return ["The installed node accepts it at once, without a restart."]
-    if (directory / NODE_FILES[0]).exists():
+    if exists(directory / NODE_FILES[0]):
         return [
             "A node that runs with this directory accepts it at once. An installed node needs:",
             f"  {_INSTALL} --secure {shlex.quote(_display_path(directory))}",
@@ -146,7 +147,7 @@ def _activation_steps(directory: Path) -> list[str]:
 
 
 def _next_steps(plan: RunSecure, created: Sequence[Path]) -> str:
-    if not any((path / NODE_FILES[0]).exists() for path in created):
+    if not any(exists(path / NODE_FILES[0]) for path in created):
         return (
             "Copy the certificate and key to the client. Then grant the user permissions:\n"
             f"  anchor.pyz user grant {shlex.quote(plan.users[0])} --read PREFIX"

@@ -26,6 +26,7 @@ from anchor.cli.terminal.errors import StartError, print_error
 from anchor.conventions.text import printable
 from anchor.settings import LOCK_FILE, Settings
 from anchor.system import mounts, shared_directory
+from anchor.system.file_status import exists, is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -59,7 +60,7 @@ def check_contents(settings: Settings) -> None:
 
     witness = preflight.witness_directory(settings)
     with systemd.acting_as_service():
-        if witness is not None and not witness.is_dir():  # the service may not write to its parent
+        if witness is not None and not is_dir(witness):  # the service may not write to its parent
             raise StartError(
                 f"--witness {witness}: is not a directory; create it on the shared storage, and "
                 f"let the user {NAME} of every node write to it"
@@ -73,12 +74,12 @@ def check_contents(settings: Settings) -> None:
 
 def check_data_directory(directory: Path) -> None:
     """Raise StartError if it holds other files, or if the service has its data elsewhere."""
-    if (directory / LOCK_FILE).exists():
+    if exists(directory / LOCK_FILE):
         return
     if any(_names_in(directory)):
         raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
     before = Path(str(settings_file.read(SETTINGS_FILE).get("dir", DATA_DIRECTORY)))
-    if (before / LOCK_FILE).exists():
+    if exists(before / LOCK_FILE):
         raise StartError(
             f"--dir {directory}: is empty, but the service has data in {before}; stop the "
             f"service (systemctl stop {NAME}), then move that data there, or aside to start "
@@ -98,7 +99,7 @@ def external(*locations: Path | str | None) -> list[Path]:
 
 def prepare(settings: Settings) -> Iterator[str]:
     """Make the directories usable for the service, and yield a message for each change."""
-    for directory in filter(Path.exists, (SETTINGS_FILE.parent, CERTIFICATE_DIRECTORY)):
+    for directory in filter(exists, (SETTINGS_FILE.parent, CERTIFICATE_DIRECTORY)):
         if not systemd.can_access(directory, os.R_OK):  # it was created under a strict umask
             directory.chmod(0o755)
             yield f"made {directory} readable"
@@ -142,7 +143,7 @@ def _access_advice() -> str:
 def _create_for_service(directory: Path) -> bool:
     """Create a directory as the service's user, or else as root; return whether it is new."""
     with suppress(PermissionError), systemd.acting_as_service():
-        is_new = not directory.exists()
+        is_new = not exists(directory)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         return is_new
     directory.mkdir(mode=0o700, parents=True)

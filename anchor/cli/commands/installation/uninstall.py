@@ -26,6 +26,7 @@ from anchor.cli.serve.systemd import (
 )
 from anchor.cli.usage.help import Help
 from anchor.settings import S3_SCHEME
+from anchor.system.file_status import exists
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +37,7 @@ class RunUninstall(LocalPlan):
 def run(_plan: RunUninstall) -> int:
     """Remove the service and print what remains."""
     systemd.check("uninstall")
-    if not (UNIT.exists() or SETTINGS_FILE.exists() or PROGRAM.exists()):
+    if not (exists(UNIT) or exists(SETTINGS_FILE) or exists(PROGRAM)):
         print("nothing to do: no service is installed", flush=True)
         return 0
     settings = settings_file.read(SETTINGS_FILE)
@@ -70,9 +71,9 @@ def run(_plan: RunUninstall) -> int:
 
 
 def _remove_service() -> None:
-    if UNIT.exists():
+    if exists(UNIT):
         systemd.systemctl("disable", "--now", "--quiet", NAME)
-    if MOUNTS_TARGET.exists():
+    if exists(MOUNTS_TARGET):
         systemd.systemctl("stop", MOUNTS_TARGET.name)
     for path in (UNIT, MOUNTS_TARGET, SETTINGS_FILE, AWS_FILE, PROGRAM):
         path.unlink(missing_ok=True)

@@ -50,6 +50,7 @@ from anchor.conventions.text import counted, is_encrypted, printable
 from anchor.formats.json_exports import read_export
 from anchor.formats.text import ImportFormatError
 from anchor.formats.writers import typed_hint
+from anchor.system.file_status import exists, is_dir, is_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -84,7 +85,7 @@ def export(client: Client, plan: RunSubcommand) -> None:
     if kind != "dir":
         _check_target(name, plan.options.get("prefix"))
     count = _export_format(client, plan, name) if kind else _export_lines(client, plan, name)
-    if kind == "dir" or (not is_standard_output(name) and Path(name).is_file()):
+    if kind == "dir" or (not is_standard_output(name) and is_file(Path(name))):
         print(f"{printable(name)}: {counted(count, 'key')}", flush=True)
 
 
@@ -172,7 +173,7 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
 
 def _require_private(path: Path) -> None:
     """Raise DeliveryError if a secret's file is world-readable, because it would keep that mode."""
-    if path.is_file() and path.stat().st_mode & stat.S_IROTH:
+    if is_file(path) and path.stat().st_mode & stat.S_IROTH:
         raise DeliveryError(
             f"every user could read a decrypted secret in {printable(str(path), 300)}, so nothing "
             "is written; remove that access with chmod o-r"
@@ -184,11 +185,11 @@ def _check_target(name: str, prefix: str | None) -> None:
     if is_standard_output(name):
         return
     path = Path(os.path.realpath(name))
-    if path.is_dir():
+    if is_dir(path):
         code, reason = errno.EISDIR, "this is a directory; name a file in it"
-    elif not path.parent.is_dir():
+    elif not is_dir(path.parent):
         code, reason = errno.ENOENT, f"there is no directory {path.parent}"
-    elif not Path(name).exists() and not os.access(path.parent, os.W_OK):
+    elif not exists(Path(name)) and not os.access(path.parent, os.W_OK):
         code, reason = errno.EACCES, f"cannot create a file in {path.parent}"
     else:
         return
@@ -207,7 +208,7 @@ def _check_kind_of_file(name: str) -> None:
             f"warning: export writes JSON lines, although the file is named {path.name}; "
             "--format chooses another format"
         )
-    if path.is_file() and os.access(path, os.R_OK):
+    if is_file(path) and os.access(path, os.R_OK):
         with path.open("rb") as file:
             start = file.readline(1 << 16)
         if start and not re.match(rb'\{"key": ?"([^"\\]|\\.)*", ?"(value|key_encoding)":', start):
@@ -228,9 +229,7 @@ class PrefixDetector:
         self._start = b'{"key":' + os.fsencode(json.dumps(name, ensure_ascii=False)[:-1])
         self._pattern = re.compile(re.escape(self._start) + b'["/:]')
         self._tail = b""
-        self._is_active = (
-            prefix is None and not is_standard_output(name) and not Path(name).exists()
-        )
+        self._is_active = prefix is None and not is_standard_output(name) and not exists(Path(name))
 
     def inspect(self, chunk: bytes) -> None:
         """Inspect the next part of the export. Raises OSError to cancel it."""

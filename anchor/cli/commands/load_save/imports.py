@@ -69,6 +69,7 @@ from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, printable
 from anchor.formats.text import ImportFormatError
+from anchor.system.file_status import is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -185,7 +186,7 @@ def _validated_source(
 ) -> Iterator[tuple[ImportSource, int | None]]:
     """Validate the whole input, and yield its content from the start, and its size if known."""
     name = plan.operands[0]
-    if name != STDIO and Path(name).is_dir():
+    if name != STDIO and is_dir(Path(name)):
         if plan.options.keys() & {"format", "documents"} or "--flatten" in plan.switches:
             raise ImportFormatError(
                 "the files of a directory are stored as they are; for --format, --flatten or "

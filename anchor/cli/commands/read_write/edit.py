@@ -42,6 +42,7 @@ from anchor.conventions.effects import Effect
 from anchor.conventions.text import describe_unusable_secret, is_encrypted
 from anchor.formats.syntax.checker import review_edit
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
+from anchor.system.file_status import exists
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
@@ -242,7 +243,7 @@ def _has_changes(file: Path, before: bytes) -> bool:
     try:
         return _edited_value(file, before) not in {before, b""}
     except _NotSavedError:
-        return file.exists()
+        return exists(file)
 
 
 def _save(

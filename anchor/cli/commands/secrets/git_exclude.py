@@ -11,6 +11,7 @@ import os
 import re
 from typing import TYPE_CHECKING
 
+from anchor.system.file_status import exists, is_file
 from anchor.system.fsync import sync, sync_directory
 
 if TYPE_CHECKING:
@@ -32,11 +33,11 @@ def exclude_from_git(file: Path) -> None:
 def _repository_of(work_tree: Path) -> Path | None:
     """Return the Git directory that all work trees share, or None if this is not the top of one."""
     directory = work_tree / ".git"
-    if directory.is_file():  # in a submodule or a linked work tree
+    if is_file(directory):  # in a submodule or a linked work tree
         directory = work_tree / _read_line(directory).removeprefix("gitdir: ")
-    if (link := directory / "commondir").is_file():
+    if is_file(link := directory / "commondir"):
         directory /= _read_line(link)
-    return directory if (directory / "HEAD").exists() else None
+    return directory if exists(directory / "HEAD") else None
 
 
 def _read_line(file: Path) -> str:

@@ -17,6 +17,7 @@ from anchor.conventions.effects import Effect
 from anchor.conventions.text import ENCRYPTION_MARKER, describe_unusable_secret, printable
 from anchor.formats.ciphertext import TOOLS, other_tool
 from anchor.formats.text import ImportFormatError
+from anchor.system.file_status import is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -106,7 +107,7 @@ def _find_ciphertext(chunk: bytes, source: str) -> tuple[bytes, str] | None:
         return None
     for key, value in puts([chunk]):
         if tool := other_tool(value):
-            file = str(Path(source, os.fsdecode(key))) if Path(source).is_dir() else source
+            file = str(Path(source, os.fsdecode(key))) if is_dir(Path(source)) else source
             cause = f"is encrypted by {tool.name}, so programs would get ciphertext"
             return key, f"{cause}; {tool.advice(file)}"
         if problem := describe_unusable_secret(value):

@@ -16,6 +16,7 @@ from anchor.cli.terminal.errors import describe_file_error, fail, print_error
 from anchor.cli.terminal.output import ERROR, OK
 from anchor.cli.usage.help import Help
 from anchor.client.encryption import new_key_pair
+from anchor.system.file_status import is_file
 from anchor.system.fsync import sync, sync_ancestors, sync_directory
 
 _MAX_LINE_BYTES = 4096
@@ -55,7 +56,7 @@ def _continues_line() -> bool:
     """Return whether the output is a file that ends in a comment or a key, without a newline."""
     path = Path("/dev/stdout")  # The descriptor itself is not open for reading.
     with suppress(OSError):
-        if path.is_file():
+        if is_file(path):
             with path.open("rb") as file:
                 file.seek(max(0, path.stat().st_size - _MAX_LINE_BYTES))
                 return bool(re.search(rb"#|age1|ssh-", file.read().rpartition(b"\n")[2]))

@@ -35,6 +35,7 @@ from anchor.conventions.text import UTF_16_PREFIX, counted, is_encrypted, printa
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
 from anchor.formats.directory import convert_small_files
 from anchor.formats.text import Findings, ImportFormatError
+from anchor.system.file_status import is_dir
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
@@ -137,7 +138,7 @@ def _reencrypt_files(plan: RunSubcommand) -> int:
 
 def _read_files(root: Path) -> Iterator[tuple[Path, bytes]]:
     """Yield a file, or those text files of a directory that have secrets, each once."""
-    if not root.is_dir():
+    if not is_dir(root):
         if not stat.S_ISREG(root.stat().st_mode):
             raise ImportFormatError(f"{root} is not a regular file, so it cannot be replaced")
         yield root, read_bytes(root, MAX_SECRETS_FILE_BYTES)

@@ -39,6 +39,7 @@ from anchor.backup.locations.directory import sync_location
 from anchor.node.witness.stores.cleaner import Cleaner
 from anchor.node.witness.stores.interface import MAX_RECORD_BYTES, Stored, WitnessError
 from anchor.system import fsync, mounts, shared_directory
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
@@ -289,11 +290,11 @@ def check_mounted(location: Path) -> None:
 def make_directory(location: Path) -> None:
     """Create the last component of the path, unless its parent may be an unused mount point."""
     check_mounted(location)
-    if location.exists():
+    if exists(location):
         return
     parent = location.parent
-    if not parent.exists() or not (parent.resolve().is_mount() or any(parent.iterdir())):
-        state = "is empty" if parent.exists() else "does not exist"
+    if not exists(parent) or not (parent.resolve().is_mount() or any(parent.iterdir())):
+        state = "is empty" if exists(parent) else "does not exist"
         raise WitnessError(f"{parent} {state}; mount the shared storage, or create {location}")
     with suppress(FileExistsError):
         shared_directory.make_directory(
