@@ -6,12 +6,9 @@ import json
 import re
 import shlex
 import subprocess
-import urllib.request
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 from prometheus_client import ProcessCollector
@@ -19,12 +16,11 @@ from prometheus_client import ProcessCollector
 from anchor.node.monitoring.metric_definitions import SECTIONS
 from tests.support.agent.discovery_programs import new_address, running
 from tests.support.cli.processes import COMMAND, environment
-from tests.support.cluster.processes import RESPONSE_SECONDS
 from tests.support.cluster.secure import running_secure_cluster
 from tests.support.docs.document import DOCUMENTS, commands_in
 from tests.support.packaging.built_file import ROOT
 from tests.support.programs.debian import require_packages
-from tests.support.programs.prometheus import promtool
+from tests.support.programs.prometheus import find_series, promtool
 from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
@@ -97,10 +93,7 @@ def test_alerts_fire_as_expected() -> None:
 
 def values(address: str, query: str) -> list[dict[str, str]]:
     """Return the labels of each series that Prometheus finds for a query."""
-    url = f"http://{address}/api/v1/query?{urlencode({'query': query})}"
-    with suppress(OSError), urllib.request.urlopen(url, timeout=RESPONSE_SECONDS) as response:
-        return [each["metric"] for each in json.load(response)["data"]["result"]]
-    return []
+    return [each["metric"] for each in find_series(address, query)]
 
 
 def test_prometheus_scrapes_a_secure_node_as_the_manual_describes(tmp_path: Path) -> None:

@@ -1,15 +1,13 @@
 """Asks CoreDNS and Prometheus which instances they have found."""
 
-import json
 import socket
 import struct
-import urllib.request
-from contextlib import suppress
 
 from tests.support.agent import discovery_page as page
 from tests.support.agent.discovery_programs import running
 from tests.support.cluster.processes import RESPONSE_SECONDS
 from tests.support.programs.debian import require_packages
+from tests.support.programs.prometheus import find_series
 
 A, SRV = 1, 33
 
@@ -57,8 +55,5 @@ def running_prometheus(directory, address, changes):
 
 def scraped(address):
     """Return the labels and the value of each series that the test servers have delivered."""
-    query = f"http://{address}/api/v1/query?query=server_pid"
-    with suppress(OSError), urllib.request.urlopen(query, timeout=RESPONSE_SECONDS) as response:
-        series = json.load(response)["data"]["result"]
-        return [(each["metric"], int(each["value"][1])) for each in series]
-    return None
+    series = find_series(address, "server_pid")
+    return [(each["metric"], int(each["value"][1])) for each in series]
