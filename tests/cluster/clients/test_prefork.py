@@ -52,7 +52,7 @@ def address():
 @pytest.fixture
 def uwsgi():
     """The command of uWSGI from the first release of Debian that has Python 3.14."""
-    packages = "uwsgi-core", "uwsgi-plugin-python3", "libc6"
+    packages = "uwsgi", "uwsgi-plugin-python3", "libc6"
     try:
         root = debian.unpack_packages("forky", *packages, with_libraries=True)
     except debian.NotFoundError as error:
@@ -60,7 +60,7 @@ def uwsgi():
     (libraries,) = root.glob("usr/lib/*-linux-gnu")
     (loader,) = libraries.glob("ld-linux-*")
     program = loader, "--library-path", libraries, root / "usr/bin/uwsgi-core"
-    (plugin,) = root.glob("usr/lib/uwsgi/plugins/python3??_plugin.so")
+    plugin = root / "usr/lib/uwsgi/plugins/python3_plugin.so"
     return ["env", f"PYTHONHOME={root}/usr", *program, "--plugin", plugin]
 
 
