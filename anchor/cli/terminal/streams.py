@@ -21,7 +21,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 from anchor.conventions.text import printable_lines
-from anchor.system.file_status import exists, is_file
 from anchor.system.fsync import atomic_write
 
 if TYPE_CHECKING:
@@ -69,6 +68,8 @@ def open_output(name: str) -> Iterator[BinaryIO]:
 
     Pipes and devices are written in place. A symbolic link is kept, and its target is replaced.
     """
+    from anchor.system.file_status import exists, is_file  # noqa: PLC0415 - few commands need it
+
     path = Path(name)  # the link /dev/fd/N can be opened, but a pipe has no path to resolve it to
     if is_standard_output(name):
         yield sys.stdout.buffer
