@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 from tests.support.programs.conda import require_package
 
-SUPPORTED = f"3.{sys.version_info.minor}"
 TOO_NEW = "3.15"  # for the server, but not for the client
 TOO_OLD = "3.10"  # the oldest that can fetch the pinned CPython
 

@@ -15,7 +15,8 @@ import pytest
 
 from anchor.client import Client
 from anchor.security import pki_directory
-from tests.packaging.interpreters import SUPPORTED, TOO_NEW, find_python
+from build_zipapp import cpython
+from tests.packaging.interpreters import TOO_NEW, find_python
 from tests.support.client.fakes import error_of
 from tests.support.cluster.processes import Cluster, bootstrap_single_node
 from tests.support.packaging.built_file import ROOT
@@ -111,7 +112,7 @@ def endpoint(directory):
         cluster.kill_all()
 
 
-@pytest.mark.parametrize("version", [SUPPORTED, TOO_NEW])
+@pytest.mark.parametrize("version", [cpython.VERSION, TOO_NEW])
 def test_both_clients_accept_the_root_and_the_intermediate(version, directory, endpoint):
     done = run(directory, find_python(version), "-c", CLIENT, endpoint)
     assert done.stdout == "b'root.crt'\nb'issuing.crt'\n", done.stderr

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from anchor.fsm.mvcc.revocations import ReadableStore, Revocations
 
 
-type Search[_T] = Generator[None, None, _T]
+type Search[T] = Generator[None, None, T]
 """Yields after each short step, and returns its result."""
 
 MAX_CACHED_RECORDS, MAX_CACHE_BYTES = 32, 8 << 20

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from anchor.fsm import ChangedKeys, KeyRange, StateMachine
 
 
-type Steps[_T] = Generator[None, None, _T]
+type Steps[T] = Generator[None, None, T]
 type ReadKeys = Callable[[bytes, bytes, int], tuple[list[bytes], bool]]
 """Reads the machine's stored keys, as :func:`anchor.storage.state.view.scan_keys` does."""
 

@@ -7,8 +7,8 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
+from tests.support.cluster.processes import RESPONSE_SECONDS
 from tests.support.programs.debian import require_packages
-from tests.support.waiting import READY_SECONDS
 
 
 def prometheus() -> str:
@@ -25,10 +25,10 @@ def find_series(address: str, query: str) -> list[dict]:
     """Return the result of a query, which is empty while the server starts."""
     url = f"http://{address}/api/v1/query?{urlencode({'query': query})}"
     try:
-        with urlopen(url, timeout=READY_SECONDS) as response:
+        with urlopen(url, timeout=RESPONSE_SECONDS) as response:
             return json.load(response)["data"]["result"]
     except HTTPError as error:
         error.close()
     except OSError:
-        pass
+        pass  # it does not listen yet
     return []
