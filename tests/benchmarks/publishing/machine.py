@@ -15,13 +15,18 @@ def describe() -> str:
     kind = "virtual cores" if "hypervisor" in cpuinfo else "cores"
     memory_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     linux = ".".join(platform.release().split(".")[:2])
-    # Other builds, such as those of pyenv, may lack optimizations.
-    build = "the distribution's " if sys.base_prefix == "/usr" else ""
     return (
         f"{len(os.sched_getaffinity(0))} {kind} of {_processor(cpuinfo)} with "
         f"{memory_bytes / 2**30:.0f} GiB of memory, Linux {linux} and "
-        f"{build}Python {platform.python_version()}"
+        f"{_python_builder()}Python {platform.python_version()}"
     )
+
+
+def _python_builder() -> str:
+    """Name the source of an optimized Python. Others, such as pyenv's, may be slower."""
+    if "conda-forge" in sys.version:
+        return "conda-forge's "
+    return "the distribution's " if sys.base_prefix == "/usr" else ""
 
 
 def _processor(cpuinfo: str) -> str:
