@@ -7,9 +7,9 @@ node without TLS refuses to start on it. Only its existence counts.
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING
 
+from anchor.system.file_status import exists
 from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
@@ -19,8 +19,8 @@ TLS_MARKER_FILE = "tls-required"
 
 
 def requires_tls(directory: Path) -> bool:
-    """Return whether the data directory has the marker. One that cannot be entered has none."""
-    return os.path.exists(directory / TLS_MARKER_FILE)  # noqa: PTH110 - never raises
+    """Return whether the data directory has the marker. Raises OSError if that is unknown."""
+    return exists(directory / TLS_MARKER_FILE)
 
 
 def set_requires_tls(directory: Path, *, is_required: bool) -> None:

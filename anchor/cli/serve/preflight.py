@@ -202,7 +202,7 @@ def check_plaintext(settings: Settings) -> None:
         _, (address, *_) = listening.resolve(settings.host, settings.port)
     except OSError as error:
         raise StartError(_listen_error(settings.bind_address, "--host", error)) from None
-    if requires_tls(settings.directory):
+    if _has_required_tls(settings.directory):
         subject = f"--dir {printable(str(settings.directory))}: this data has required TLS, and"
     elif not listening.is_loopback(address):
         subject = f"--host {settings.host}: other machines can connect, and"
@@ -213,6 +213,18 @@ def check_plaintext(settings: Settings) -> None:
         "--secure DIR (see: anchor.pyz help security), or accept that with --insecure or "
         f"{INSECURE_VARIABLE}=1."
     )
+
+
+def _has_required_tls(directory: Path) -> bool:
+    try:
+        return requires_tls(directory)
+    except PermissionError:
+        return False  # A start fails in check_directory, but any user may do a dry run.
+    except OSError as error:
+        raise StartError(
+            f"--dir {printable(str(directory))}: cannot check whether this data requires TLS: "
+            f"{error.strerror}. Check the path and the disk."
+        ) from None
 
 
 def check_s3_variables(settings: Settings, environ: Mapping[str, str]) -> None:

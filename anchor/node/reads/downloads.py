@@ -16,6 +16,7 @@ from anchor.node.reads.listing import EntryStream
 from anchor.node.reads.pinned_state import PinnedState
 from anchor.replica.errors import NoLeader, Overloaded, Stopping
 from anchor.security.tls_marker import requires_tls
+from anchor.storage.errors import translate_os
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -55,15 +56,22 @@ class Downloads:
         closed.set()
 
     def begin(self) -> BackupStream:
-        """Start a backup of the currently applied state. Non-blocking; raises a NodeError."""
+        """Start a backup of the currently applied state. Non-blocking.
+
+        Raises a NodeError or a StorageError.
+        """
         self._check_capacity()
         directory = self._directory
+        try:
+            is_marked = requires_tls(directory.path)
+        except OSError as error:
+            raise translate_os(error, directory.path) from None
         backup = Backup(
             directory.state,
             directory.identity,
             created=_now(),
             version=self._version,
-            requires_tls=requires_tls(directory.path),
+            requires_tls=is_marked,
         )
         if not backup.header.last_included_index:
             backup.close()

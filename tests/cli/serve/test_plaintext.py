@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 import socket
 
@@ -16,6 +17,7 @@ from anchor.security.tls_marker import TLS_MARKER_FILE
 from anchor.testing import Node, ServerError
 from tests.support.cli.processes import run
 from tests.support.cluster.processes import Cluster
+from tests.support.failing_stat import fail_stat
 from tests.support.ports import free_ports
 from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
@@ -75,6 +77,19 @@ def test_a_name_counts_as_the_address_that_is_bound(monkeypatch, addresses, expe
     found = [each for address in addresses for each in resolve(address, 1)]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
     assert outcome("--id=a --host=db.localhost") == expected
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.ESTALE, errno.ENOMEM])
+def test_an_error_is_not_taken_for_a_missing_marker(tmp_path, monkeypatch, code):
+    (tmp_path / TLS_MARKER_FILE).touch()
+    fail_stat(monkeypatch, TLS_MARKER_FILE, code)
+    assert outcome(f"--id=a --dir={tmp_path}") == "--dir"
+    assert outcome(f"--id=a --dir={tmp_path} --insecure") == "starts"
+
+
+def test_a_user_without_access_to_the_data_can_check_the_settings(tmp_path, monkeypatch):
+    fail_stat(monkeypatch, TLS_MARKER_FILE, errno.EACCES)
+    assert outcome(f"--id=a --dir={tmp_path}") == "starts"
 
 
 def test_the_nodes_of_a_local_cluster_inherit_the_flag():
