@@ -297,19 +297,27 @@ def check_cluster(plan: RunCluster) -> None:
         for port in (node.port, node.http_port):
             flag = "--port" if port == node.port else "--http-port"
             _collect_errors(errors, check_port_free, node.host, port, flag, retry_seconds)
-    _collect_errors(errors, check_directory, plan.directory)
+    _collect_errors(errors, _check_cluster_directory, plan.directory, len(plan.nodes))
     _collect_errors(errors, check_s3_variables, plan.nodes[0], os.environ)
     _collect_errors(errors, check_witness_files, plan.nodes[0])
     _collect_errors(errors, _create_witness_directory, plan.nodes[0])
-    size = len(plan.nodes)
-    extra = [n for n in range(size + 1, 10) if is_dir(plan.directory / f"node{n}")]
-    if extra:
-        errors.append(
-            f"--cluster {size}: {plan.directory} also holds the data of node{extra[-1]}. "
-            f"Use --cluster {extra[-1]}, or another --dir."
-        )
     if errors:
         raise StartError(*errors)
+
+
+def _check_cluster_directory(directory: Path, size: int) -> None:
+    """Check that the directory is writable, and does not hold a larger cluster."""
+    check_directory(directory)
+    try:
+        extra = [n for n in range(size + 1, 10) if is_dir(directory / f"node{n}")]
+    except OSError as error:
+        shown = printable(str(directory))
+        raise StartError(f"--dir {shown}: {_write_error(error, directory)}") from None
+    if extra:
+        raise StartError(
+            f"--cluster {size}: {directory} also holds the data of node{extra[-1]}. "
+            f"Use --cluster {extra[-1]}, or another --dir."
+        )
 
 
 def _collect_errors(errors: list[str], check: Callable[..., None], *arguments: object) -> None:

@@ -22,6 +22,7 @@ from anchor.cli.terminal.errors import StartError
 from anchor.settings import LOCK_FILE
 from anchor.storage.disk_space import DiskSpace
 from anchor.system.sd_notify import ServiceManager
+from tests.support.failing_stat import fail_stat
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "::1", "0.0.0.0", "::"])  # noqa: S104
@@ -253,3 +254,16 @@ def test_restart_after_disk_full_waits_even_if_space_appears_free(
         run_node._restart_when_space_is_free(tmp_path, ServiceManager({}), [])
     assert len(slept) == len(free_readings)
     assert min(slept) >= 1
+
+
+@pytest.mark.parametrize("name", ["data", "x" * 300], ids=["unreadable", "too long"])
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EIO])
+def test_a_local_cluster_reports_an_unusable_directory_once(tmp_path, monkeypatch, name, code):
+    monkeypatch.setattr(preflight, "check_port_free", Mock())
+    plan = parse_command_line(["--cluster=2", "--insecure", f"--dir={tmp_path / name}"], {}, "a")
+    fail_stat(monkeypatch, "node3", code)
+    with pytest.raises(StartError) as raised:
+        preflight.check_cluster(plan)
+    (line,) = raised.value.lines
+    assert line.startswith(f"--dir {tmp_path}")
+    assert "cannot write" in line
