@@ -41,6 +41,10 @@ def test_seeds_that_once_found_a_fault(tmp_path, case):
     assert run_seed(REGRESSIONS[case], tmp_path, "plain")["claims"]
 
 
+def test_a_restore_asks_if_no_node_and_no_marker_knows_the_predecessor(tmp_path):
+    assert run_seed(847291165, tmp_path, "plain")["questions"]
+
+
 def test_a_seed_whose_clock_repeats_the_name_of_a_backup(tmp_path):
     assert run_seed(922671000, tmp_path, "ordinary wrong_clock")["ordinary"]
 

@@ -16,7 +16,7 @@ from anchor.backup.replay.catalog import AmbiguousError
 from anchor.backup.replay.verify import verify
 from anchor.backup.scheduled.recipients import Keys
 from anchor.backup.segments import segment_prefix
-from anchor.backup.timelines import timeline_id
+from anchor.backup.timelines import read_marker, timeline_id
 from anchor.fsm import Write
 from anchor.raft import SnapshotMetadata
 from tests.backup.continuous.model.world import IDENTITIES, Process, World, keys_in
@@ -449,12 +449,19 @@ class Run:
         behind = [node for node in cluster.nodes if not node.is_current()] or cluster.nodes[-2:]
         disks, cluster_id = {node.id: node.disk for node in behind}, cluster.id
         self._copies.pop(cluster_id, None)
+        self._needs_flag |= self._loses_predecessor(cluster, disks)
         if len(disks) == 1:
             disk, cluster_id = behind[0].disk, self.rng.randbytes(16).hex()
             disk.identity = replace(disk.identity, cluster_id=cluster_id, succeeds=cluster.id)
             self._needs_flag |= not disk.has_seen_backups  # the location may lack this link
             disk.has_seen_backups = False
         self._replace(cluster, cluster_id, disks).force()
+
+    def _loses_predecessor(self, cluster, kept):
+        """Return whether the restored node is lost before it has recorded where it came from."""
+        marker = read_marker(open_location(self.world.path), cluster.id)
+        is_lost = any(node.disk.identity.succeeds for node in cluster.nodes if node.id not in kept)
+        return is_lost and not (marker and marker.parent)
 
     def _replace(self, cluster, cluster_id, disks):
         """The new cluster meets the same storage faults."""
