@@ -130,7 +130,7 @@ def renew(directory: Path) -> list[Path]:
 
 def _renewed(ca: CertificateAuthority, old: Path, hosts: Iterable[str] = ()) -> KeyPair:
     try:
-        return renew_certificate(ca, read_pem(old), hosts)
+        return renew_certificate(ca, _read(old), hosts)
     except ValueError as error:
         message = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
         raise PkiError(message) from None
@@ -171,10 +171,8 @@ def _certificate_files(ca: CertificateAuthority, pair: KeyPair, files: tuple[str
 def _load_ca(directory: Path) -> CertificateAuthority:
     paths = directory / names.CA_FILE, directory / names.CA_KEY_FILE
     try:
-        ca = CertificateAuthority.load(KeyPair(*map(read_pem, paths)))
+        ca = CertificateAuthority.load(KeyPair(*map(_read, paths)))
         ca.check_intact(_certificates_below(directory))
-    except FileNotFoundError as error:
-        raise PkiError(f"{error.filename} is missing; use the output of secure new") from None
     except ValueError as error:
         raise PkiError(f"{paths[0]} and {paths[1]} cannot be used: {error}") from None
     if ca.expires_at <= datetime.now(UTC):
@@ -184,6 +182,16 @@ def _load_ca(directory: Path) -> CertificateAuthority:
             "(anchor.pyz help reference-security)"
         )
     return ca
+
+
+def _read(path: Path) -> bytes:
+    """Return a certificate or a key. Raises PkiError."""
+    try:
+        return read_pem(path)
+    except FileNotFoundError:
+        raise PkiError(f"{path} is missing; use the output of secure new") from None
+    except OSError as error:
+        raise PkiError(f"{path}: {error.strerror}") from None
 
 
 def _certificates_below(directory: Path) -> Iterator[x509.Certificate]:

@@ -48,6 +48,12 @@ def test_target_raises_only_declared_errors(name: str) -> None:
                 raise
 
 
+def test_every_credential_parser_declares_its_error_for_invalid_utf_16() -> None:
+    with load_target("credentials") as target:
+        for seed in target.seeds:
+            assert target.fuzz(seed[:1] + b"-\0---BEGIN ")
+
+
 def test_entry_truncated_before_its_sync_may_be_acknowledged() -> None:
     """A faulty leader sends entry 6 and then replaces entry 5; one sync covers both writes."""
     scenario = bytes.fromhex(
