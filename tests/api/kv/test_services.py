@@ -106,7 +106,8 @@ def test_malformed_values_are_skipped_without_a_line_in_the_log(app, caplog):
     put(app, "web/2a")
     caplog.clear()
     assert listed(app) == ["web/2a"]
-    assert not caplog.records
+    # On a busy machine, the node rightly warns of its late event loop.
+    assert [each for each in caplog.messages if not each.startswith("the event loop ran")] == []
 
 
 def test_a_node_that_cannot_read_gives_an_error_and_no_list(app, monkeypatch):
