@@ -1,7 +1,7 @@
 """The record of a scheduled job, in the key ``NAME.ticks``, and the state that follows from it.
 
 The record has the claims, which keep a time from running twice, and a :class:`Progress`, which is
-only for display and alerts. A claim by 0.11.0 erases the progress, so a missing field never warns.
+only for display and alerts. Stored records may lack the progress, so a missing field never warns.
 :mod:`anchor.client.ticks.protocol` writes the record.
 """
 

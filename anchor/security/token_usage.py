@@ -1,7 +1,7 @@
 """What one node has seen of the use of a stored token.
 
-It is kept in memory only. A write to the access records would invalidate all cached callers, and
-0.11.0 rejects a token whose record has an unknown field.
+It is kept in memory only, because a write to the access records would invalidate all cached
+callers.
 """
 
 from __future__ import annotations

@@ -180,7 +180,7 @@ spec:
             - name: ANCHOR_REPLACE_LOST
               valueFrom: {configMapKeyRef: {name: anchor-members, key: replace-lost}}
             - {name: ANCHOR_REJOIN, value: "true"}
-            - {name: ANCHOR_INSECURE, value: "1"}  # not a flag, which 0.11.0 would reject
+            - {name: ANCHOR_INSECURE, value: "1"}
           ports:
             - {name: peers, containerPort: 7001}
             - {name: http, containerPort: 8001}

@@ -515,7 +515,6 @@ def test_secure_has_no_default(flags: tuple[str, ...]) -> None:
 
 
 def test_only_nodes_without_tls_are_insecure(rendered: dict[str, Release]) -> None:
-    """They get the variable, because an image of 0.11.0 would reject the flag."""
     for case, release in rendered.items():
         pod = one(release.manifests, "StatefulSet")["spec"]["template"]["spec"]
         (node,) = pod["containers"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 
 import pytest
@@ -63,14 +62,14 @@ def prepare(reader):
     reader.run("./anchor.pyz ready --wait 2m\nnew/anchor.pyz example upgrade >upgrade.sh")
 
 
-def roll(site, reader, file, flag=""):
+def roll(site, reader, file):
     """Run the script while a client counts. Each node must restart once, and no write may fail."""
     before = starts(site)
     reader.run(
         "rm -f done\n"
         "(n=0; until [ -e done ]; do ./anchor.pyz put count $((n += 1)) --timeout 1m >/dev/null\n"
         "  echo $n >count; sleep 0.5; done) &\n"
-        f"trap 'touch done' EXIT\nbash upgrade.sh {flag} {file} {HOSTS}\ntouch done\nwait $!"
+        f"trap 'touch done' EXIT\nbash upgrade.sh {file} {HOSTS}\ntouch done\nwait $!"
     )
     assert starts(site) == [each + 1 for each in before]
     for number in site.hosts:
@@ -90,26 +89,18 @@ def refusal(site, reader, command):
     return errors
 
 
-def test_a_plain_cluster_needs_consent_and_can_then_be_secured(site):
+def test_a_plain_cluster_keeps_its_consent_and_can_then_be_secured(site):
     reader = Reader(site)
     create, install, _ = readme_commands()
     reader.run(create.replace("./anchor.pyz", "XDG_CONFIG_HOME=$PWD/elsewhere ./anchor.pyz"))
-    reader.run(install.replace("--secure node$n", ""))
+    reader.run(install.replace("--secure node$n", "--insecure"))
     prepare(reader)
 
-    upgrade = f"bash upgrade.sh new/anchor.pyz {HOSTS}"
-    assert re.search("--insecure(?s:.*)Nothing was changed", refusal(site, reader, upgrade))
-    reader.run("scp new/anchor.pyz host1:")
-    assert "--insecure" in refusal(site, reader, "ssh host1 sudo ./anchor.pyz install")
-    roll(site, reader, "new/anchor.pyz", "--insecure")
-    roll(site, reader, "./anchor.pyz")
+    roll(site, reader, "new/anchor.pyz")
 
     def is_insecure():
         return "ANCHOR_INSECURE" in reader.run_on(1, "sudo systemctl cat anchor")
 
-    reader.run_on(1, INSTALL)  # The release writes its own unit.
-    assert not is_insecure()
-    reader.run_on(1, "sudo ./anchor.pyz install --insecure")
     reader.run_on(1, f"{INSTALL} --log-level debug")
     assert is_insecure()
     assert "insecure" not in reader.run_on(1, f"cat {SETTINGS}")
@@ -133,7 +124,7 @@ def test_a_secure_cluster_needs_no_flag_and_stays_secure(site):
     errors = refusal(site, reader, f"bash upgrade.sh new/anchor.pyz {HOSTS}")
     assert "history = 604800: must be a number with a unit" in errors
     reader.run_on(3, f"sudo sed -i /^history/d {SETTINGS}")
-    roll(site, reader, "new/anchor.pyz", "--insecure")
+    roll(site, reader, "new/anchor.pyz")
     assert "ANCHOR_INSECURE" not in reader.run_on(1, "sudo systemctl cat anchor")
 
     reader.run_on(1, f"sudo sed -i.good /^secure/d {SETTINGS}")

@@ -277,6 +277,37 @@ def _store_groups_claim(site: Site) -> Check:
     return check
 
 
+def _store_blocked_name(site: Site) -> Check:
+    issuer = _add_issuer(site, "agency")
+    site.run("user", "remove", "agency:dee")
+
+    def check(site: Site) -> None:
+        token = issuer.token(sub="dee", groups=["ops"], iat=int(time.time()) + 5)
+        assert request_as(site.node, token, "GET", "/users") == 401
+        site.run("user", "unblock", "agency:dee")
+        assert request_as(site.node, token, "GET", "/users") == 200
+
+    return check
+
+
+def _store_job_outcome(site: Site) -> Check:
+    def last_run(site: Site) -> Any:
+        jobs = site.call("GET", "/jobs?prefix=jobs/failing")["jobs"]
+        return jobs and jobs[0]["last"]
+
+    sessions = _count_sessions(site)
+    with site.running("cron", "jobs/failing", "@every 1s", script="exit 7") as process:
+        eventually("a run has failed", lambda: last_run(site))
+        _stop(site, process, sessions)
+    stored = last_run(site)
+    assert stored["exit_code"] == 7
+
+    def check(site: Site) -> None:
+        assert stored.items() <= last_run(site).items()
+
+    return check
+
+
 def _add_issuer(site: Site, name: str, *flags: str) -> FakeIssuer:
     """Add an issuer whose group ``ops`` are administrators."""
     issuer, keys = FakeIssuer(name, f"https://{name}.example.com"), site.new_file(f"{name}.json")
@@ -297,5 +328,7 @@ _FEATURES: tuple[tuple[str, Callable[[Site], Check]], ...] = (
     ("0.9.0", _store_revoked_certificate),
     ("0.10.0", _store_issuer),
     ("0.11.0", _store_groups_claim),
+    ("0.12.0", _store_blocked_name),
+    ("0.12.0", _store_job_outcome),
 )
 """The first release that stores each sample."""

@@ -16,9 +16,10 @@ from tests.support.released.running import (
     await_newest_protocol,
     run_script,
     run_snapshot,
+    run_subcommand,
     upgrade_after_full_stop,
 )
-from tests.support.released.versions import Released
+from tests.support.released.versions import Released, since
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -35,6 +36,8 @@ def test_data_directories_and_a_backup_of_a_release_open_with_identical_contents
         site_of(cluster.nodes[1]).run("snapshot", "save", backup)
         cluster.kill_all()
         check_directories(cluster, sources)
+        if released in since("0.12.0"):
+            check_still_requires_tls(cluster.nodes[0])
         upgrade_after_full_stop(cluster)
         sample.check(cluster.nodes[2])
     check_backup(backup, sources, sample)
@@ -53,6 +56,12 @@ def check_directories(cluster: Cluster, sources: Path) -> None:
     old, new = found
     assert len(old) > 1000
     assert new == old
+
+
+def check_still_requires_tls(node: NodeProcess) -> None:
+    """Check that this version does not serve the directory without TLS."""
+    done = run_subcommand(None, "--id", node.node_id, "--dir", node.directory, "--dry-run")
+    assert b"this data has required TLS" in done.stderr
 
 
 def check_backup(backup: Path, sources: Path, sample: Sample) -> None:

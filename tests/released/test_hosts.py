@@ -79,7 +79,7 @@ def test_a_schedule_that_both_versions_share_runs_no_time_twice(tmp_path, source
                     paused.send_signal(signal.SIGCONT)  # It wakes up with a time that is taken.
                     await_runs(2, "old", "new")
                 listing = run_subcommand(None, "jobs", f"--endpoints={node.url}")
-                assert b"use an upgraded node" in listing.stderr
+                assert listing.stdout.splitlines()[1].startswith(b"job "), listing
                 restart(node, None)
                 await_runs(4, "old", "new")
     times, previous = [run[1] for run in runs()], [run[2] for run in runs()[1:]]

@@ -18,7 +18,7 @@ _SHOWN_CHARACTERS = 200
 def check_jobs(cluster: Cluster) -> list[Finding]:
     """Name each job that has a problem.
 
-    Unchecked keys are no warning, because monitoring tokens from 0.11.0 cannot read ``jobs/``, and
+    Unchecked keys are no warning, because a monitoring token need not read ``jobs/``, and
     that prefix may also hold an application's large queue.
     """
     search = cluster.local["jobs"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.client import Refused
 from anchor.tui.canvas import Style
 from anchor.tui.text import clip, width_of
 
@@ -52,7 +51,9 @@ class ApplicationsLine:
 
         def on_done(result: list[_Part] | Exception) -> None:
             self._is_reading, self._read_at = False, now
-            self._parts = [_failure(result)] if isinstance(result, Exception) else result
+            if isinstance(result, Exception):
+                result = [_Part("applications not checked", Style.WARN, str(result))]
+            self._parts = result
 
         self._context.tasks.run("applications", _read, on_done)
 
@@ -97,9 +98,3 @@ def _read(client: DashboardClient) -> list[_Part]:
         link = () if result in {"pass", "denied"} else _SCREENS.get(each["topic"], ())
         parts.append(_Part(each["summary"], _STYLES.get(result, Style.WARN), each["detail"], *link))
     return parts
-
-
-def _failure(error: Exception) -> _Part:
-    if isinstance(error, Refused) and error.status == 404:  # 0.11.0 lacks the route.
-        return _Part("applications not checked", Style.FAINT, "the node is too old")
-    return _Part("applications not checked", Style.WARN, str(error))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.client import Refused
 from anchor.conventions.jobs import KEY_SUFFIX, LOST, USUAL_PREFIX
 from anchor.conventions.units import format_short_duration
 from anchor.tui.canvas import Style
@@ -50,9 +49,7 @@ class JobsTable:
 
         def on_done(result: JobPage | Exception) -> None:
             self._is_reading, self._error = False, ""
-            if isinstance(result, Refused) and result.status == 404:  # 0.11.0 lacks the route.
-                self.page = JobPage()
-            elif isinstance(result, Exception):
+            if isinstance(result, Exception):
                 self.page, self._error = JobPage(), f"The jobs could not be read: {result}"
             else:
                 self._set_page(result)

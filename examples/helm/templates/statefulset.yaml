@@ -74,7 +74,7 @@ spec:
             {{- if .Values.secure }}
             - {name: ANCHOR_SECURE, value: /secure}
             {{- else }}
-            - {name: ANCHOR_INSECURE, value: "1"}  # not a flag, which 0.11.0 would reject
+            - {name: ANCHOR_INSECURE, value: "1"}
             {{- end }}
             {{- if $s3.caSecret }}
             - {name: AWS_CA_BUNDLE, value: /backup-ca/ca.crt}

@@ -66,10 +66,6 @@ def app(store):
     return App(store)
 
 
-def test_the_report_has_the_flag_that_the_previous_release_asks_for(app):
-    assert app.keys._report(None)["supports_groups_claim"] is True
-
-
 def test_the_leader_fetches_every_five_minutes_and_writes_only_changes(app, store):
     version = store.machine.access_version
     assert [app.poll_at(seconds) for seconds in (0, 299, 300)] == [1, 1, 2]

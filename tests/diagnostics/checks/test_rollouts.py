@@ -59,6 +59,6 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         put("jobs/mail.ticks", Record(progress=failure).encode())
         wait_for(node, "jobs", "warn", "'jobs/mail' has failed: the run on web1 exited with 3")
         node.token = other
-        assert "jobs" not in failing(node)  # as for a monitoring token from 0.11.0
+        assert "jobs" not in failing(node)
         assert "jobs/mail" not in str(examine(node))
         wait_for(node, "services", "warn", "may not read all of instance-states/services/ and")

@@ -36,6 +36,7 @@ RELEASED = (
     Released("0.9.0", "4ddc9c23085f588a48f921215909b163f8f04a19", protocol=7),
     Released("0.10.0", "60255fc6b4b30827ad949dfda7b02f611d554ee4", protocol=7),
     Released("0.11.0", "1102a751a34323964ef86a5162d72df7beec211b", protocol=7),
+    Released("0.12.0", "93871cb017879b550d5878f82237a0ff54e15150", protocol=7),
 )
 LAST = RELEASED[-1]
 """The only release whose programs and nodes must work beside this version."""

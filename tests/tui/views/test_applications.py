@@ -2,7 +2,7 @@
 
 import pytest
 
-from anchor.client import Refused, Unreachable
+from anchor.client import Unreachable
 from anchor.tui.canvas import Style
 from tests.tui import clusters
 from tests.tui.fake_dashboard import HEALTHY, FakeDashboard
@@ -40,19 +40,12 @@ def test_it_polls_every_five_seconds_and_only_while_it_is_visible():
     assert dashboard.store.summary_count == 3
 
 
-@pytest.mark.parametrize(
-    ("error", "reason", "style"),
-    [
-        (Refused("not_found", "", 404), "the node is too old", Style.FAINT),
-        (Unreachable("no response"), "no response", Style.WARN),
-    ],
-)
-def test_an_error_withdraws_the_claim_of_health(error, reason, style):
+def test_an_error_withdraws_the_claim_of_health():
     dashboard = FakeDashboard()
     assert line(dashboard) == "rollouts ok · jobs ok · services ok"
-    dashboard.store.error = error
-    assert line(dashboard.type("r")) == f"applications not checked ({reason})"
-    assert styles(dashboard) == {style}
+    dashboard.store.error = Unreachable("no response")
+    assert line(dashboard.type("r")) == "applications not checked (no response)"
+    assert styles(dashboard) == {Style.WARN}
 
 
 def test_so_does_a_response_that_never_comes(monkeypatch):

@@ -1,6 +1,6 @@
 """The table of jobs on the locks screen."""
 
-from anchor.client import Refused, Unreachable
+from anchor.client import Unreachable
 from anchor.conventions.jobs import Outcome, Progress, Record, Run, job_of
 from anchor.tui.model.jobs import JobRow, parse_jobs
 from tests.tui.views.support import advance, jobs_screen
@@ -44,12 +44,6 @@ def test_an_error_replaces_the_jobs_but_not_the_locks():
     assert "The jobs could not be read: no response" in text
     assert "jobs/report" not in text
     assert "ann" in dashboard.marked()[1]
-
-
-def test_a_node_that_lacks_the_route_causes_no_warning():
-    dashboard = jobs_screen()
-    dashboard.store.error = Refused("not_found", "there is no such route", 404)
-    assert "jobs" not in dashboard.type("r").text()
 
 
 def test_problems_come_first_and_each_job_has_its_newest_run():

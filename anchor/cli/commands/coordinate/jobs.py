@@ -69,7 +69,5 @@ SUBCOMMANDS = {
         "a run. To retire a job, stop its processes and delete the key NAME.ticks.",
         examples=("anchor.pyz jobs",), page="locks",
         is_read=True, has_prefix=True,
-        # Nodes of 0.11.0 lack the route.
-        no_route_reason="this node's version cannot list jobs; use an upgraded node",
     ),
 }  # fmt: skip

@@ -16,9 +16,9 @@ import { FLAGS, rulesOf, scopeOf } from "./grants.js";
  * @param {object} user
  * @param {{isSelf: boolean, tokenId: string|null}} login How the user relates to this tab's login.
  * @param {import("./actions.js").Actions} actions
- * @param {{id: string, detail: string}[]} [silent] The members that cannot report on tokens.
+ * @param {{id: string, detail: string}[]} silent The members that cannot report on tokens.
  */
-export function userDetails(user, { isSelf, tokenId }, actions, silent = []) {
+export function userDetails(user, { isSelf, tokenId }, actions, silent) {
   const heading = h(
     ".row.access-heading",
     h("h2.wrap", user.name),
@@ -78,8 +78,8 @@ function lastUse({ last_used: used, address, known_since: since }) {
   return ["Used ", timestamp(1000 * used, formatAgo), ` from ${address}`, !since && ", or later"];
 }
 
-/** Return the lines on a token's use. A node of 0.11.0 reports none. */
-function usageLines(usage = {}) {
+/** Return the lines on a token's use. */
+function usageLines(usage) {
   const { watches, watch_addresses: addresses, known_since: since } = usage;
   const held = () => `${since ? "" : "at least "}${plural(watches, "watch", "watches")}`;
   return [
