@@ -108,6 +108,24 @@ def test_the_administrator_token_always_has_its_own_hash(tmp_path, power_cuts):
         assert (state / "admin.hash").read_text().strip() == hash_token(token).hex()
 
 
+@pytest.mark.system
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_node_owns_its_files_during_and_after_a_renewal_by_root(tmp_path, monkeypatch):
+    directory = create_pki(tmp_path / "secure", "node1")
+    files = [directory / "node1" / name for name in ("node.crt", "node.key")]
+    for file in files:
+        os.chown(file, 1234, 5678)
+    owners, replace = set(), os.replace
+
+    def recording_replace(source, target):
+        replace(source, target)
+        owners.update((file.stat().st_uid, file.stat().st_gid) for file in files)
+
+    monkeypatch.setattr(os, "replace", recording_replace)
+    pki_directory.renew(directory)
+    assert owners == {(1234, 5678)}
+
+
 @pytest.mark.parametrize("lacks", ["symbolic links", "the old key"])
 def test_a_renewal_works_without(tmp_path, monkeypatch, lacks):
     def fail(*_):

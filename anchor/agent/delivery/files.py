@@ -12,7 +12,6 @@ import os
 import re
 import shutil
 import stat
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -22,6 +21,7 @@ from anchor.conventions.text import printable
 from anchor.formats.keys import Keys, RenderError
 from anchor.formats.writers import content_of
 from anchor.system import fsync
+from anchor.system.file_access import copy_extended_attributes
 from anchor.system.file_status import exists, is_dir, is_file
 
 if TYPE_CHECKING:
@@ -245,11 +245,8 @@ def _create(path: Path, file: File, replaced: Path) -> None:
         except PermissionError:
             reason = f"cannot keep the owner {file.user}:{file.group} of {replaced}"
             raise DeliveryError(f"{reason}; run as that user and group, or as root") from None
-        if sys.platform == "linux" and old is not None:  # ACLs and SELinux labels
-            with contextlib.suppress(OSError):
-                for name in os.listxattr(replaced):
-                    with contextlib.suppress(OSError):
-                        os.setxattr(descriptor, name, os.getxattr(replaced, name))
+        if old is not None:
+            copy_extended_attributes(descriptor, replaced)
         os.fchmod(descriptor, file.mode)
         fsync.sync(descriptor)
 

@@ -20,6 +20,8 @@ from io import BufferedWriter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
+from anchor.cli.terminal.errors import print_error, print_line
+from anchor.cli.terminal.journald import INFO
 from anchor.conventions.text import printable_lines
 from anchor.system.fsync import atomic_write
 
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
 
 STDIO = "-"
 SPOOL_MEMORY_BYTES = 16 << 20
+_PRIVATE = 0o600
 
 
 @contextmanager
@@ -82,8 +85,25 @@ def open_output(name: str) -> Iterator[BinaryIO]:
             else:
                 yield opened
     else:
-        with atomic_write(Path(os.path.realpath(name))) as file:
+        with _replacing(Path(os.path.realpath(name))) as file:
             yield file
+
+
+@contextmanager
+def _replacing(path: Path) -> Iterator[BinaryIO]:
+    """Open a private file. One that replaces another keeps the access of its owner and group."""
+    from anchor.system import file_access, file_status  # noqa: PLC0415 - few commands need them
+
+    before = stat.S_IMODE(path.stat().st_mode) if file_status.exists(path) else None
+    after = _PRIVATE
+    with atomic_write(path) as file:
+        with suppress(PermissionError):  # FAT has no modes.
+            os.fchmod(file.fileno(), _PRIVATE)
+        if before is not None and not file_access.may_be_planted(path):
+            after = file_access.inherit_access(file.fileno(), path, before & 0o770)
+        yield file
+    if before is not None:
+        _report_mode(str(path), before, after)
 
 
 def is_standard_output(name: str) -> bool:
@@ -105,26 +125,43 @@ def file_type(stream: TextIO) -> int | None:
 class SecretOutput:
     """Standard output, which may get a secret. Create this before anything is written.
 
-    A log, which is appended to or has content, keeps its mode. So does a file for one group.
+    A log, which has content or is appended to, keeps its mode. So does a file for one group.
+    Without ``may_be_log``, as for a backup, an empty file is no log even if it is appended to.
     """
 
-    def __init__(self) -> None:
-        self._is_exposed = False
+    def __init__(self, *, may_be_log: bool = True) -> None:
+        self.is_exposed = False
+        """Whether the output is a file that every user can read."""
+        self._may_change_mode = False
         with suppress(ImportError, OSError):  # Windows
             import fcntl  # noqa: PLC0415
 
             output = sys.stdout.fileno()
             status = os.fstat(output)
-            is_log = status.st_size or fcntl.fcntl(output, fcntl.F_GETFL) & os.O_APPEND
-            is_readable = stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IROTH
-            self._is_exposed = bool(is_readable and not is_log)
+            is_appended_to = fcntl.fcntl(output, fcntl.F_GETFL) & os.O_APPEND
+            is_log = status.st_size or (may_be_log and is_appended_to)
+            self.is_exposed = bool(stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IROTH)
+            self._may_change_mode = self.is_exposed and not is_log
 
     def protect(self) -> None:
-        """Give the file of ``> FILE`` the mode 600 if everybody may read it."""
-        if self._is_exposed:
-            self._is_exposed = False
-            with suppress(OSError):  # a file of another user
-                os.fchmod(sys.stdout.fileno(), 0o600)
+        """Give the file of ``> FILE`` the mode 600 if everybody may read it, and report that."""
+        if self._may_change_mode:
+            self._may_change_mode = False
+            output = sys.stdout.fileno()
+            before = stat.S_IMODE(os.fstat(output).st_mode)
+            try:
+                os.fchmod(output, _PRIVATE)
+            except OSError as error:  # a file of another user
+                print_error(f"warning: every user can read the output file: {error.strerror}")
+            else:
+                self.is_exposed = False
+                _report_mode("the output file", before, _PRIVATE)
+
+
+def _report_mode(name: str, before: int, after: int) -> None:
+    if before != after:
+        reason = "so that other users cannot read it"
+        print_line(f"changed the mode of {name} from {before:o} to {after:o}, {reason}", INFO)
 
 
 def file_size(file: BinaryIO) -> int | None:

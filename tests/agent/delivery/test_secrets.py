@@ -18,6 +18,7 @@ from tests.support.agent.fleets import Fleet
 from tests.support.backup.location_keys import new_identity
 from tests.support.cli.processes import COMMAND, environment, run
 from tests.support.cli.pty_terminal import Terminal
+from tests.support.cluster import forking
 from tests.support.cluster.backups import await_archived
 from tests.support.cluster.processes import running_cluster
 from tests.support.markers import MARKER, files_in, places_with_marker
@@ -193,6 +194,30 @@ def test_a_redirection_becomes_private_if_it_gets_a_secret(site, command):
         assert mode() == "644\n"
     (site.directory / "word").write_bytes(site.plant())
     assert mode() == "600\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "mode", "is_written"),
+    [
+        ("export --prefix {prefix}", 0o644, False),
+        ("export --prefix {prefix} --format env", 0o644, False),
+        ("export --prefix {prefix} --format env", 0o640, True),
+        ("get {key}", 0o644, True),
+    ],
+)
+def test_a_file_that_is_appended_to_keeps_its_mode(site, command, mode, is_written):
+    site.plant()
+    (file := site.directory / ".env").write_text("A=1\n")
+    file.chmod(mode)
+    words = command.format(key=site.key, prefix=site.prefix).split()
+    with file.open("ab") as output:
+        done = forking.run(
+            [*COMMAND, *words, OWN], stdout=output, stderr=subprocess.PIPE, cwd=site.directory,
+            env=environment(ANCHOR_ENDPOINTS=site.endpoints[0]),
+        )  # fmt: skip
+    assert (done.returncode == 0, MARKER in file.read_bytes()) == (is_written, is_written)
+    assert (b"chmod o-r" in done.stderr, file.stat().st_mode & 0o777) == (not is_written, mode)
+    file.unlink()
 
 
 def test_export_puts_no_secret_into_a_world_readable_file(site):

@@ -101,12 +101,35 @@ def test_export_warns_of_the_format_and_counts_expiring_keys(anchor, app, tmp_pa
     code, _, err = anchor("export", "--prefix", app, tmp_path / "out.csv")
     assert (code, "export writes JSON lines" in err) == (0, True)
     assert "skipped 1 key with a TTL or lease" in err
-    assert "not an export" not in anchor("export", "--prefix", app, tmp_path / "out.csv")[2]
+    assert anchor("export", "--prefix", app, tmp_path / "out.csv")[0] == 0  # a nightly job
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "advice"),
+    [("app.env", "A=1\n", "--format"), ("app.env", "", "--format"), ("a.json", "{}", "remove it")],
+)
+def test_json_lines_replace_no_other_kind_of_file(anchor, app, tmp_path, name, text, advice):
+    (file := tmp_path / name).write_text(text)
+    code, _, err = anchor("export", "--prefix", app, file)
+    assert (code, advice in err, file.read_text()) == (1, True, text)
+
+
+@pytest.mark.parametrize("flags", [(), ("--format=json",), ("--format=env",)])
+def test_an_export_without_keys_empties_a_file_only_on_request(anchor, app, tmp_path, flags):
+    file, nothing = tmp_path / "out", ("export", "--prefix=typo/", *flags)
+    assert [anchor(*nothing, *to)[0] for to in ([], [file], [file])] == [0, 0, 0]
+    empty = file.read_text()
+    assert anchor("export", "--prefix", app, file, *flags)[0] == 0
+    good = file.read_text()
+    code, _, err = anchor(*nothing, file)
+    assert (code, "'typo/'" in err, "--allow-empty" in err) == (1, True, True)
+    assert file.read_text() == good != empty
+    assert (anchor(*nothing, file, "--allow-empty")[0], file.read_text()) == (0, empty)
 
 
 @pytest.mark.parametrize("text", ["A=1\n", '{"key": "abc", "region": "eu"}\n'])
 def test_export_asks_before_it_replaces_another_kind_of_file(endpoint, app, tmp_path, text):
-    (file := tmp_path / ".env").write_text(text)
+    (file := tmp_path / "settings").write_text(text)
     assert answering(b"n\n", endpoint, "export", "--prefix", app, file) == 1
     assert file.read_text() == text
     assert answering(b"y\n", endpoint, "export", "--prefix", app, file) == 0

@@ -29,6 +29,7 @@ from anchor.cli.options.options import (
     NO_DECRYPT_SWITCH,
     OWN,
     Option,
+    switch,
 )
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
@@ -61,7 +62,10 @@ if TYPE_CHECKING:
 PREFIX_OPTION = Option(
     "prefix", "PREFIX", str, OWN, "export only the keys with this prefix (default: all keys)",
 )  # fmt: skip
+_ALLOW_EMPTY_SWITCH = switch("allow-empty", "replace the content of FILE even if there are no keys")
 _BLOCK_BYTES = 1 << 20
+_EXPORTED_LINE = re.compile(rb'\{"key": ?"([^"\\]|\\.)*", ?"(value|key_encoding)":')
+_OTHER_SUFFIX = re.compile(r"\.(csv|tsv|env|ini|cfg|conf|properties|toml|ya?ml|xml|xlsx?)$|\.env\.")
 
 
 def run(client: Client, plan: RunSubcommand) -> int:
@@ -141,6 +145,8 @@ def _export_lines(client: Client, plan: RunSubcommand, name: str) -> int:
             output.write(chunk)
             output.flush()
             count += chunk.count(b"\n")
+        if not count:
+            _check_emptying(plan, name, b"")
     return count
 
 
@@ -164,6 +170,8 @@ def _export_format(client: Client, plan: RunSubcommand, name: str) -> int:
             _require_private(Path(f"{name}/{os.fsdecode(key.removeprefix(prefix))}"))
         write_files(Path(name), content)
     else:
+        if not keys.keys:
+            _check_emptying(plan, name, content)
         with open_output(name) as output:
             output.write(content)
     if "--typed" not in plan.switches and (hint := typed_hint(plan.options["format"], keys)):
@@ -197,24 +205,41 @@ def _check_target(name: str, prefix: str | None) -> None:
 
 
 def _check_kind_of_file(name: str) -> None:
-    """Warn if the name suggests another format, and ask before another kind of file is replaced."""
+    """Raise OSError before JSON lines replace another kind of file, unless the user confirms it."""
     if is_standard_output(name):
         return
-    path = Path(name)
-    if re.search(
-        r"\.(csv|tsv|env|ini|cfg|conf|properties|toml|ya?ml|xml|xlsx?)$|\.env\.", name.lower()
-    ):
-        print_error(
-            f"warning: export writes JSON lines, although the file is named {path.name}; "
+    path, start = Path(name), _start_of(name)
+    is_export = _EXPORTED_LINE.match(start)
+    if _OTHER_SUFFIX.search(path.name.lower()):
+        reason = (
+            f"export writes JSON lines, although the file is named {path.name}; "
             "--format chooses another format"
         )
-    if is_file(path) and os.access(path, os.R_OK):
-        with path.open("rb") as file:
-            start = file.readline(1 << 16)
-        if start and not re.match(rb'\{"key": ?"([^"\\]|\\.)*", ?"(value|key_encoding)":', start):
-            print_error(f"warning: {name} exists and is not an export")
-            if may_ask() and not ask("Replace it?"):
-                raise OSError(errno.EEXIST, "not confirmed; the file is unchanged", name)
+        if is_file(path) and not is_export:
+            raise OSError(errno.EEXIST, f"the file exists, and is unchanged: {reason}", name)
+        print_error(f"warning: {reason}")
+    elif start and not is_export:
+        question = f"{printable(name)} exists and is not an export. Replace it?"
+        if not (may_ask() and ask(question)):
+            reason = "the file is not an export, and is unchanged; remove it, or name another"
+            raise OSError(errno.EEXIST, reason, name)
+
+
+def _check_emptying(plan: RunSubcommand, name: str, content: bytes) -> None:
+    """Raise OSError if ``content``, which has no keys, would replace any other content."""
+    if _ALLOW_EMPTY_SWITCH.flag not in plan.switches and _start_of(name) not in {b"", content}:
+        prefix = plan.options.get("prefix")
+        where = f" with the prefix '{printable(prefix, 80)}'" if prefix else ""
+        reason = f"there are no keys{where}, so the file is unchanged; --allow-empty replaces it"
+        raise OSError(errno.EEXIST, reason, name)
+
+
+def _start_of(name: str) -> bytes:
+    """Return the first bytes of the file that the export would replace. There may be none."""
+    if is_standard_output(name) or not is_file(Path(name)):
+        return b""
+    with Path(name).open("rb") as file:
+        return file.read(1 << 16)
 
 
 class PrefixDetector:
@@ -274,7 +299,8 @@ SUBCOMMANDS = {
         run, (0, 1),
         "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
         "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
-        "is complete. Expiring keys are omitted. With --format, it writes a file for other "
+        "is complete. A new FILE is private, and an existing one keeps the access of its owner and "
+        "group. Expiring keys are omitted. With --format, it writes a file for other "
         "programs instead of JSON lines: json, yaml and toml nest names at /, env turns db/host "
         "into DB_HOST, docker-env does so without quotes, for docker --env-file, "
         "and dir writes one file for each key into the directory FILE, and deletes none. "
@@ -291,7 +317,7 @@ SUBCOMMANDS = {
             PREFIX_OPTION, FORMAT_OPTION, AT_OPTION, REVISION_OPTION,
             *(each for each in ARCHIVE_OPTIONS if each.name != "identity"), IDENTITY_OPTION,
         ),
-        switches=(TYPED_SWITCH, KEEP_CASE_SWITCH, NO_DECRYPT_SWITCH),
+        switches=(TYPED_SWITCH, KEEP_CASE_SWITCH, NO_DECRYPT_SWITCH, _ALLOW_EMPTY_SWITCH),
         check=_check_export, is_read=True, offline_option="archive",
     ),
 }  # fmt: skip

@@ -14,9 +14,7 @@ from __future__ import annotations
 
 import io
 import json
-import os
 import re
-import stat
 import tarfile
 import time
 from datetime import UTC, datetime
@@ -24,7 +22,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli.remote.routes import fetch_from, run_all
-from anchor.cli.terminal.streams import is_standard_output, open_output
+from anchor.cli.terminal.streams import open_output
 from anchor.client import ClientError
 from anchor.client.http.responses import json_object
 from anchor.conventions.text import counted
@@ -50,8 +48,6 @@ _SAFE_NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]*")
 def write(name: str, client: Client, findings: object, reports: Mapping[str, Any]) -> str:
     """Write the bundle, and return the number of missing parts as text, or "". Raises OSError."""
     with open_output(name) as file:
-        if not is_standard_output(name) and stat.S_ISREG(os.fstat(file.fileno()).st_mode):
-            os.fchmod(file.fileno(), 0o600)
         contents = _Contents(client)
         contents.files["doctor.json"] = findings
         contents.collect(reports)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import mmap
 import os
 import stat
-from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING
 
@@ -35,6 +34,7 @@ from anchor.conventions.text import UTF_16_PREFIX, counted, is_encrypted, printa
 from anchor.formats.ciphertext import Occurrence, find_values, replace_values
 from anchor.formats.directory import convert_small_files
 from anchor.formats.text import Findings, ImportFormatError
+from anchor.system.file_access import inherit_access
 from anchor.system.file_status import is_dir
 from anchor.system.fsync import atomic_write
 
@@ -175,12 +175,9 @@ def _is_text_with_secrets(path: Path, content: bytes | mmap.mmap) -> bool:
 
 
 def _replace_file(path: Path, content: bytes) -> None:
-    """Replace a file atomically. It keeps its mode, and its owner if the user may set that."""
-    status = path.stat()
+    """Replace a file atomically. It keeps its mode and its readers."""
     with atomic_write(path) as file:
-        with suppress(PermissionError):
-            os.fchown(file.fileno(), status.st_uid, status.st_gid)
-        os.fchmod(file.fileno(), stat.S_IMODE(status.st_mode))
+        inherit_access(file.fileno(), path, stat.S_IMODE(path.stat().st_mode))
         file.write(content)
 
 
