@@ -17,7 +17,7 @@ from anchor.api.auth.authorizer import Authorizer
 from anchor.api.auth.issuer_keys import IssuerKeys
 from anchor.api.auth.ownership import SessionOwnership
 from anchor.api.auth.usage_report import TOPIC, UsageReporter
-from anchor.api.auth.user_admin import UserAdmin, member_ids
+from anchor.api.auth.user_admin import UserAdmin
 from anchor.node.store import Store
 from anchor.security.access_policy import AccessPolicy
 from anchor.security.permissions import NO_PERMISSIONS
@@ -52,11 +52,7 @@ def with_authorization(
 
     Reads below ``audited_prefixes`` are recorded in the audit log.
     """
-
-    def is_other_member(node_id: str) -> bool:
-        return node_id != store.state.member_id and node_id in member_ids(store)
-
-    access = AccessPolicy(store.state.access_records, policy, is_other_member)
+    access = AccessPolicy(store.state.access_records, policy)
     authorizer = Authorizer(store, access, timeout_seconds)
     store.admin.events.audit_joins_with(authorizer.audit_join)
     ownership = SessionOwnership(store, authorizer)
@@ -72,6 +68,8 @@ def with_authorization(
     store.admin.inspection.register("status", lambda _parameters: admin.status())
     store.admin.inspection.register(TOPIC, UsageReporter(store, access).report)
     user_admin = UserAdmin(store, access, timeout_seconds, authorizer.audit)
+    if policy.is_secure:
+        store.admin.membership.removed_nodes.change_records = user_admin.change_as_node
     issuer_keys = IssuerKeys(store, user_admin, authorizer.audit)
     return ApiStore(
         submit=requests.submit,

@@ -222,15 +222,9 @@ current_caller: ContextVar[Caller] = ContextVar("caller", default=NO_CALLER)
 class AccessPolicy:
     """Resolves credentials to callers, using this node's copy of the access records."""
 
-    def __init__(
-        self,
-        records: AccessRecords,
-        policy: Policy,
-        is_other_member: Callable[[str], bool] = lambda _node_id: True,
-    ) -> None:
+    def __init__(self, records: AccessRecords, policy: Policy) -> None:
         self.records = records
         self.policy = policy
-        self._is_other_member = is_other_member  # whether an id belongs to another current member
         self._accounts = Accounts(-1)
         self.open_version = -1  # the last version of the records that left this node open
         self._callers: BoundedCache[tuple[bytes | None, CertificateUser | None], Caller] = (
@@ -263,14 +257,10 @@ class AccessPolicy:
         return True
 
     @property
-    def is_permissive_cluster(self) -> bool:
-        """Whether anonymous clients have full access, as they do while any member is permissive."""
-        accounts = self.accounts
-        return not accounts.is_auth_enabled and (
-            not self.policy.is_secure
-            or self.policy.is_permissive
-            or any(map(self._is_other_member, accounts.permissive_nodes))
-        )
+    def admits_anonymous(self) -> bool:
+        """Whether anonymous clients have full access here, whatever the other members' modes."""
+        is_strict = self.policy.is_secure and not self.policy.is_permissive
+        return not is_strict and not self.accounts.is_auth_enabled
 
     def caller(self, token: bytes | None, cert_user: CertificateUser | None = None) -> Caller:
         """Return the caller with this token and certificate user.
@@ -333,7 +323,7 @@ class AccessPolicy:
                 return
         else:
             caller.name = ""
-            caller.set_permissions(ALL_PERMISSIONS if self.is_permissive_cluster else None)
+            caller.set_permissions(ALL_PERMISSIONS if self.admits_anonymous else None)
             return
         caller.identity = accounts.identity_of(caller.name)
         caller.set_permissions(accounts.permissions_of(caller.name))

@@ -131,6 +131,7 @@ from anchor.transport.outgoing.forwarding import ForwardStream
 from anchor.transport.outgoing.probe import ProbeResult
 from anchor.transport.peer_auth import Claim
 from anchor.transport.requests import (
+    BARRED,
     AdminRequest,
     AdminResponse,
     CompareDigest,
@@ -145,6 +146,7 @@ from anchor.transport.requests import (
     RemoveRequest,
     RemoveResponse,
     TargetMember,
+    barred_message,
 )
 from anchor.transport.snapshots import (
     SnapshotFile,
@@ -156,6 +158,7 @@ from anchor.transport.snapshots import (
 from anchor.transport.transport import Transport
 
 __all__ = [
+    "BARRED",
     "AdminRequest",
     "AdminResponse",
     "CallRejected",
@@ -188,4 +191,5 @@ __all__ = [
     "TransportHandler",
     "TransportOptions",
     "Unreachable",
+    "barred_message",
 ]

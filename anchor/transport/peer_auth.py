@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.conventions.protocols import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.conventions.text import counted
 from anchor.http2.grpc_framing import Status
-from anchor.security.names import covers_node
+from anchor.security.names import ANY_NODE, covers_node
 from anchor.transport import codec
+from anchor.transport.requests import BARRED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -27,6 +28,11 @@ CertifiedNodes = frozenset[str] | None
 
 NO_CLUSTER = "not in a cluster yet"
 JOIN_SECONDS = 5.0  # a joining node may normally report NO_CLUSTER for this long
+
+
+def is_own_certificate(nodes: CertifiedNodes) -> bool:
+    """Return whether there is a certificate, and it is not one that all nodes share."""
+    return nodes is not None and ANY_NODE not in nodes
 
 
 class Rejection(Exception):  # noqa: N818 - reads as a result
@@ -70,6 +76,7 @@ class PeerAuthenticator:
         self.cluster_id = local.cluster_id
         self.members: dict[str, Member] = {}
         self.generation = 0
+        self.is_barred_id: Callable[[str], bool] = lambda _member_id: False
 
     def set_cluster_id(self, cluster_id: str) -> None:
         """Set the ID of this node's cluster."""
@@ -130,6 +137,20 @@ class PeerAuthenticator:
                 "certificate",
                 f"the certificate is for {names}, but the sender claims to be {sender[:64]!r}",
             )
+
+    def is_barred(self, header: codec.Header, nodes: CertifiedNodes) -> bool:
+        """Return whether an administrator has removed the sender, and with it this certificate."""
+        return is_own_certificate(nodes) and self.is_barred_id(header.sender)
+
+    def reject_barred(self, header: codec.Header, nodes: CertifiedNodes) -> None:
+        """Raise Rejection if the sender ``is_barred``.
+
+        Raft's messages are exempt. Only from them can a member that lags learn that their sender
+        was added again, and has become the leader.
+        """
+        if self.is_barred(header, nodes):
+            detail = f"an administrator has removed {header.sender} from the cluster"
+            raise Rejection(Status.PERMISSION_DENIED, BARRED, detail)
 
     def check_protocol(self, header: codec.Header, nodes: CertifiedNodes) -> None:
         """Raise Rejection for an unsupported protocol or another cluster. Allow non-members."""
@@ -219,7 +240,7 @@ class PeerAuthenticator:
                 Status.PERMISSION_DENIED,
                 "sender_incarnation",
                 f"this is not the {header.sender!r} that is a member: "
-                "its data directory was recreated; remove the member and join it again",
+                "its data directory was recreated; start it with --replace",
             )
 
     def is_member(self, member_id: str, incarnation: int) -> bool:

@@ -44,7 +44,6 @@ def test_records_round_trip_with_any_key_bytes(
         {"r": role},
         {token_hash: Token("u", 5)},
         frozenset({token_hash}),
-        frozenset({"node1"}),
     )
     assert accounts.tokens_of("u") == {token_hash: Token("u", 5)}
     assert accounts.tokens_of("v") == {}

@@ -115,14 +115,10 @@ def test_wrong_node_at_the_address_is_rejected_and_both_sides_log_it(
     assert not net.nodes["c"].received
 
 
-def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
-    net: Network, directory: Path
-) -> None:
-    net.tls["b"] = load_tls(directory / "b")
-    b = net.add_node(FakeNode("b"), 0, Receiver())
-    b.transport.set_members([Member("a", "127.0.0.1:1", "", A)])
+def requests_from_a() -> dict[str, bytes]:
+    """Return a request to b for each method."""
     header = codec.header(CLUSTER, "a", A, "b", B)
-    wires = {
+    return {
         channels.APPEND_ENTRIES: codec.encode_append(header, append("a", "b")),
         channels.HEARTBEAT: codec.encode_append(header, append("a", "b", payloads=())),
         channels.REQUEST_VOTE: codec.encode_vote(header, RequestVote(1, "a", "b", 0, 0)),
@@ -139,6 +135,15 @@ def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
             header, MESSAGE, manifest_of((b"x",))
         ),
     }
+
+
+def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
+    net: Network, directory: Path
+) -> None:
+    net.tls["b"] = load_tls(directory / "b")
+    b = net.add_node(FakeNode("b"), 0, Receiver())
+    b.transport.set_members([Member("a", "127.0.0.1:1", "", A)])
+    wires = requests_from_a()
     assert wires.keys() == b.transport._server._methods().keys()
     caller = Caller(net.members["b"].address)
     caller.channel = Channel(caller.channel.address, 1 << 20, load_tls(directory / "c"))
@@ -153,6 +158,36 @@ def test_every_method_rejects_a_sender_that_the_certificate_does_not_cover(
         *b.compared,
         *b.forwarded,
     ]
+
+
+@pytest.mark.parametrize("certificate", ["a", "any-node"])
+def test_a_removed_node_may_send_only_identify_and_the_messages_of_raft(
+    net: Network, tmp_path: Path, certificate: str
+) -> None:
+    """A member that lags must accept a leader that was added again."""
+    directory = create_pki(tmp_path / "s", "a", "b", "*")
+    net.tls["b"] = load_tls(directory / "b")
+    b = net.add_node(FakeNode("b"), 0, Receiver())
+    b.transport.set_members([Member("a", "127.0.0.1:1", "", A)])  # as just after the removal
+    b.transport.set_barred({"a"}.__contains__)
+    caller = Caller(net.members["b"].address)
+    tls = PeerTls(Credentials(files_in(directory / certificate), "a"), is_permissive=False)
+    caller.channel = Channel(caller.channel.address, 1 << 20, tls)
+    denied = set()
+    for path, wire in requests_from_a().items():
+        responses, outbox = caller.open(path, wire)
+        outbox.close()
+        try:
+            list(responses)
+        except CallFailed as error:
+            denied |= {path} if "has removed a" in error.detail else set()
+    caller.close()
+    requests = {
+        channels.INVITE, channels.REMOVE, channels.ADMIN, channels.COMPARE_DIGEST,
+        channels.INSPECT, channels.FORWARD_STREAM,
+    }  # fmt: skip
+    assert (denied, len(b.joins)) == ((requests, 0) if certificate == "a" else (set(), 1))
+    assert {type(each) for each in b.received} == {AppendEntries, RequestVote, TimeoutNow}
 
 
 def test_invitation_needs_a_certificate_and_the_incarnation_even_if_permissive(

@@ -12,8 +12,8 @@ keys.
 - A session opened before authentication was enabled has no owner, so its keys alone decide. If it
   was opened over HTTP, where the rest of the id is a secret, only an administrator may use it by
   number.
-- Idempotency keys are scoped to their user, so different users may choose the same key. While the
-  cluster is permissive they are global, as without authentication. Each write therefore also
+- Idempotency keys are scoped to their user, so different users may choose the same key. On a
+  permissive node they are global, as without authentication. Each write therefore also
   carries the digest for the other mode, under which an earlier attempt may have been recorded.
 
 A revocation first catches up with the leader. A numbered write does not, and notices a key that
@@ -233,7 +233,7 @@ class RequestCheck:
         user_digest = idempotency_digest(b"%b\0%b" % (identity, idempotency.digest))
         digests = (
             (idempotency.digest, user_digest)
-            if self._authorizer.access.is_permissive_cluster
+            if self._authorizer.access.admits_anonymous
             else (user_digest, idempotency.digest)
         )
         return IdempotencyKey(digests[0], idempotency.fingerprint, digests[1])

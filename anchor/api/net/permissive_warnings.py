@@ -1,4 +1,4 @@
-"""Warnings about clients that will be rejected once the cluster leaves permissive mode.
+"""Warnings about clients that will be rejected once this node leaves permissive mode.
 
 These clients are still served, so an operator would not otherwise notice them.
 """
@@ -32,5 +32,5 @@ class PermissiveModeWarner:
         if not self._warnings.allow(self._clock(), address):
             return
         _log.warning(
-            "%s %s yet: it will be rejected once no node is permissive", address, self._shortcoming
+            "%s %s yet: it will be rejected once this node is strict", address, self._shortcoming
         )

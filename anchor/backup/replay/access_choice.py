@@ -13,7 +13,8 @@ an intruder's.
 A relative that may have run at the same time, such as a rehearsal, grants nothing. A token or
 certificate that any of them has revoked stays revoked, even among the old records. So does the
 block of a removed user's name, unless the newest timeline knows of that removal and has lifted it.
-The old records also lack an issuer that was removed later, or that has lost a pinned key.
+The old records also lack an issuer that was removed later, or that has lost a pinned key. A node
+that the restored timeline or a successor has removed stays removed in both sets of records.
 
 All other records are opaque here. Those that describe the running cluster (alarms, permissive
 members, login keys and the fetched keys of issuers) are omitted, as in a backup.
@@ -48,7 +49,16 @@ from anchor.backup.locations.backups import short_id
 from anchor.backup.timelines import cluster_of
 from anchor.fsm import ACCESS_PREFIX
 from anchor.fsm.encoding.records import UNSAVED_ACCESS_PREFIX
-from anchor.security.users import BLOCKED, ENTERED, REMOVED, TOKEN, USER, Accounts, issuer_removal
+from anchor.security.users import (
+    BLOCKED,
+    ENTERED,
+    REMOVED,
+    REMOVED_NODE,
+    TOKEN,
+    USER,
+    Accounts,
+    issuer_removal,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -120,7 +130,8 @@ def decide_access(
             f"cluster {newest.cluster} has replaced cluster {own.cluster}, but did not "
             "begin with its last users and tokens; check 'token list' and 'user list'"
         )
-    old, latest = _with_blocks(old, blocks), _with_blocks(latest, blocks)
+    nodes = {name: each for name, each in continued.items() if name.startswith(REMOVED_NODE)}
+    old, latest = _with_blocks(old | nodes, blocks), _with_blocks(latest | nodes, blocks)
     return AccessChoice(at_point, old, latest, newest.cluster, warnings)
 
 

@@ -33,6 +33,9 @@ Starting a node with ``--rejoin`` counts as one ``member add``: the node sends a
 request, which has no incarnation and needs no vacancy. It stops once it has been a member, so a
 node that is removed while it runs stays removed.
 
+On a cluster with TLS, a node with a certificate of its own can undo an operator's removal in none
+of these ways (:mod:`anchor.node.membership.removed_nodes`).
+
 A node whose log lacks the cluster's last ``recover`` is not a member that lags: it may have
 committed entries that the cluster has given up. No request adds it, because they would be erased.
 """
@@ -145,6 +148,7 @@ class MemberAdder:
         def with_learner(configuration: Configuration) -> Configuration:
             if verified is not None:
                 check_joiner_protocol(verified, configuration)
+                self._remover.removed_nodes.check_join(request, verified)
             # Check again, because the configuration may have changed meanwhile.
             if self._existing_member(request, configuration) is not None:
                 return configuration
@@ -179,8 +183,8 @@ class MemberAdder:
         if known is None:
             if self._stays_removed(request, configuration):
                 raise MembershipError(
-                    f"{request.member_id} was removed from the cluster: to add it back, start "
-                    "it with a new --dir, or join it again"
+                    f"{request.member_id} was removed from the cluster: to add it back, run "
+                    f"`member add {request.member_id} {request.address}`"
                 )
             return None
         if request.incarnation and known.incarnation not in {0, request.incarnation}:
@@ -281,7 +285,7 @@ def wiped_member_error(member: Member) -> MembershipError:
     """Return the error for a node that has a member's id but another data directory."""
     return MembershipError(
         f"{member.id} is already a member, at {member.address}, with another data directory: a "
-        f"wiped voter could vote twice. If that directory is lost, remove {member.id}, or start "
-        "the new node with --replace",
+        "wiped voter could vote twice. If that directory is lost, start the new node with "
+        "--replace",
         INCARNATION_CONFLICT,
     )

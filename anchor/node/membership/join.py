@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.node.membership.bootstrap_expect import ExpectBootstrap
-from anchor.transport import JoinRequest, TransportError
+from anchor.transport import BARRED, JoinRequest, TransportError
 
 if TYPE_CHECKING:
     from anchor.node.dependencies import NodeDependencies
@@ -29,6 +29,7 @@ class Joiner:
 
     def __init__(self, deps: NodeDependencies) -> None:
         self.reason = ""  # why this node has not been added yet
+        self.is_barred = False  # an administrator has removed its ID
         self._deps = deps
         self._raft = deps.raft
         self._transport = deps.transport
@@ -124,7 +125,7 @@ class Joiner:
         ):
             try:
                 response = self._transport.join(peer, self._request, RPC_TIMEOUT_SECONDS)
-                if response.error_code and self._is_returning:
+                if self._is_returning and response.error_code not in {"", BARRED}:
                     as_operator = replace(self._request, incarnation=0)
                     response = self._transport.join(peer, as_operator, RPC_TIMEOUT_SECONDS)
             except TransportError as error:
@@ -133,8 +134,9 @@ class Joiner:
             if not response.error_code:
                 if not self._directory.identity.cluster_id:
                     adopt_cluster_id(self._deps, response.cluster_id, response.leader_id)
-                self.reason, self._is_returning = "", False
+                self.reason, self.is_barred, self._is_returning = "", False, False
                 return {}
+            self.is_barred |= response.error_code == BARRED
             detail = response.error_detail
             rejections.setdefault(detail, f"{peer} rejected the join request: {detail}")
         self.reason = next(iter([*rejections.values(), *failures.values()]), "")

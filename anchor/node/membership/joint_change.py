@@ -103,9 +103,10 @@ class JointChange:
             check(configuration)
             return target_configuration(configuration, targets)
 
-        self._coordinator.commit_change(
-            to_target, lambda done: matches_targets(done, targets), deadline
-        )
+        with self._remover.removed_nodes.barring(dropped_by(targets, raft.configuration)):
+            self._coordinator.commit_change(
+                to_target, lambda done: matches_targets(done, targets), deadline
+            )
 
     def _verify_new_nodes(
         self, targets: Sequence[TargetMember], configuration: Configuration
@@ -183,6 +184,11 @@ def _new_member(target: TargetMember, identity: Identification) -> Member:
         target.http_address or identity.http_address,
         identity.incarnation,
     )
+
+
+def dropped_by(targets: Sequence[TargetMember], configuration: Configuration) -> set[str]:
+    """Return the IDs of the members and vacancies that are not among the targets."""
+    return {*configuration.members, *configuration.vacancies} - {target.id for target in targets}
 
 
 def target_configuration(

@@ -55,7 +55,7 @@ MAX_PAUSE_SECONDS = 10.0
 MAX_HOPS = 4  # rounds of following the members named in responses
 REMOVED_MESSAGE = (
     "this node was removed from its cluster and now responds with 410. Stop it; to add it back, "
-    "start it with a new --dir, or join it again"
+    "run `member add ID HOST:PORT`"
 )
 VACANT_MESSAGE = "this node was removed automatically, and asks to rejoin while its place is vacant"
 RETURNING_MESSAGE = "this node was removed before it started, and asks to join again (--rejoin)"

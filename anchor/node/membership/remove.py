@@ -7,6 +7,7 @@ makes a cluster degraded.
 from __future__ import annotations
 
 import time
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.node.membership.leader_transfer import LeaderTransfer
+    from anchor.node.membership.removed_nodes import RemovedNodes
     from anchor.raft import Member
 
 
@@ -37,21 +39,36 @@ def without_member(configuration: Configuration, member_id: str) -> Configuratio
 class MemberRemover:
     """Removes a member if the remaining voters keep a quorum."""
 
-    def __init__(self, coordinator: ChangeCoordinator, leader_transfer: LeaderTransfer) -> None:
+    def __init__(
+        self,
+        coordinator: ChangeCoordinator,
+        leader_transfer: LeaderTransfer,
+        removed_nodes: RemovedNodes,
+    ) -> None:
+        self.removed_nodes = removed_nodes
         self._coordinator = coordinator
         self._raft = coordinator.raft
         self._leader_transfer = leader_transfer
 
     def remove(
-        self, member_id: str, deadline: float, *, forwarded: bool, leave_vacancy: bool = False
+        self,
+        member_id: str,
+        deadline: float,
+        *,
+        forwarded: bool,
+        is_dead: bool = False,
+        leave_vacancy: bool = False,
     ) -> None:
         """Return once the removal is committed. Raises a NodeError.
 
+        A member that the leader removes because it ``is_dead`` is not barred from returning.
         With ``leave_vacancy``, a leader records that the voter needs a replacement. A later removal
         of the same ID without it deletes that record.
         """
         self._coordinator.through_leader(
-            lambda: self._remove_as_leader(member_id, deadline, leave_vacancy=leave_vacancy),
+            lambda: self._remove_as_leader(
+                member_id, deadline, is_dead=is_dead, leave_vacancy=leave_vacancy
+            ),
             lambda leader, seconds: self._forward_to_leader(leader, member_id, seconds),
             deadline,
             forwarded=forwarded,
@@ -62,7 +79,9 @@ class MemberRemover:
         transport = self._coordinator.transport
         call_leader(leader, lambda: transport.remove(leader.address, request, seconds))
 
-    def _remove_as_leader(self, member_id: str, deadline: float, *, leave_vacancy: bool) -> None:
+    def _remove_as_leader(
+        self, member_id: str, deadline: float, *, is_dead: bool, leave_vacancy: bool
+    ) -> None:
         self._coordinator.check_not_busy()
         configuration = self._raft.configuration
         self.check(member_id, configuration)
@@ -88,7 +107,8 @@ class MemberRemover:
             must_clear_vacancy = not leave_vacancy and member_id in committed.vacancies
             return member_id not in committed.members and not must_clear_vacancy
 
-        self._coordinator.commit_change(without, is_done, deadline)
+        with nullcontext() if is_dead else self.removed_nodes.barring([member_id]):
+            self._coordinator.commit_change(without, is_done, deadline)
 
     def check(self, member_id: str, configuration: Configuration) -> None:
         """Raise MembershipError if removing this voter would lose the quorum."""

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.view import NodeView
 
 NOT_READY = "not_ready"
+_REMOVED = "this node was removed from its cluster; to add it back, run `member add ID HOST:PORT`"
 
 
 class Check(NamedTuple):
@@ -67,11 +68,14 @@ def is_caught_up(checks: list[Check]) -> bool:
 def _check_membership(node: NodeView) -> Check:
     role = role_of(node.raft, node.raft.id)
     if role == "removed":
-        return Check("membership", False, "this node was removed from its cluster", role)
+        return Check("membership", False, _REMOVED, role, public_reason=_REMOVED)
     if reason := node.membership.single_node.reason:
         return Check("membership", False, reason, WrongCluster.code)
     if role == "joining":
-        return Check("membership", False, describe_join_state(node.membership.joiner))
+        joiner = node.membership.joiner
+        # It has no access records yet, so every caller is unknown to it.
+        public_reason = _REMOVED if joiner.is_barred else ""
+        return Check("membership", False, describe_join_state(joiner), public_reason=public_reason)
     if reason := node.membership.bootstrap.reason:
         return Check("membership", False, reason)
     if role == "learner":

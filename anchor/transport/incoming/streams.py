@@ -109,6 +109,8 @@ class InboundStream[R: (AppendEntriesResponse, ForwardResponse)]:
         ):
             return False
         self._authenticator.check(header, self._call.nodes, is_leader=self.is_from_leader)
+        if not self.is_from_leader:
+            self._authenticator.reject_barred(header, self._call.nodes)
         is_first = not self.sender
         if not is_first and header.sender != self.sender:
             raise malformed(ValueError("the sender changed within a stream"))

@@ -357,7 +357,7 @@ class Link:
         if identity.member_id != self.member.id:
             return f"{identity.member_id[:64]!r} responds at this address"
         if self.member.incarnation not in {0, identity.incarnation}:
-            return "its data directory was recreated: remove the member and join it again"
+            return "its data directory was recreated: start it with --replace"
         # During the bootstrap, a node knows the members a moment before it has the cluster id.
         if self._authenticator.cluster_id and identity.cluster_id not in {
             "",

@@ -46,6 +46,9 @@ class Connector:
     ) -> None:
         self.address = address
         self.endpoint: Endpoint | None = None  # of the newest connection
+        self.nodes: frozenset[str] | None = (
+            None  # those in its peer's certificate; None without TLS
+        )
         self._tls = tls
         self._expected_id = expected_id
         self._last_seen_host = last_seen_host
@@ -136,6 +139,7 @@ class Connector:
         except BaseException:
             sock.close()
             raise
+        self.nodes = None if handshake is None else handshake.nodes
         if handshake is None:
             sock.close()
             return RpcConnection(connect(self._host_and_port, self._last_seen_host()), self.address)

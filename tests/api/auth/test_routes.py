@@ -327,13 +327,10 @@ def test_a_permissive_node_admits_anonymous_clients(store: NodeStore) -> None:
     assert app.request("reader", "PUT", "/kv/app/k", "x").status_code == 403
 
 
-def test_one_permissive_member_makes_the_cluster_permissive(store: NodeStore) -> None:
+def test_no_other_member_opens_a_strict_node(store: NodeStore) -> None:
     app = SecuredApp(store)
     app.store.admin.membership.members = lambda: {"members": [{"id": "node1"}, {"id": "node2"}]}
-    for closed in ("node1", "gone"):  # outdated records: this node's own, and a former member's
-        app.set_access(OPEN + closed.encode(), b"{}")
-        assert app.request(None, "GET", "/kv/app/k").status_code == 401
-    app.set_access(OPEN + b"node2", b"{}")
-    assert app.request(None, "GET", "/kv/app/k").status_code == 200
-    app.set_access(OPEN + b"node2", b"")
+    app.set_access(OPEN + b"node2", b"{}")  # as a permissive member of 0.12.0 writes it
+    assert app.request(None, "GET", "/snapshot").status_code == 401
+    assert app.request(None, "GET", "/whoami").json["login_required"]
     assert app.request(None, "GET", "/kv/app/k").status_code == 401

@@ -102,6 +102,14 @@ def test_the_latest_and_the_old_records(case):
     assert [case.warning in each for each in access.warnings] == ([True] if case.warning else [])
 
 
+@pytest.mark.parametrize("later", [[], [from_file(ALL, ALL)]], ids=["alone", "an old file"])
+def test_a_node_that_was_removed_later_stays_removed(later):
+    removal = {b"removed-node/node3": b"{}"}
+    own = Timeline(ORIGINAL, records(ALL), records(ALL) | removal)
+    access = decide_access(own, later, [own, *later][-1], [])
+    assert access.latest == access.old == records(ALL) | removal
+
+
 def test_the_example_in_the_docstring():
     own = Timeline(ORIGINAL, records(ALL), records("ann 1 2"))
     successor = from_file(f"{ALL} 9", f"{ALL} 9 3")

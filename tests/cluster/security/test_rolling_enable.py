@@ -13,7 +13,7 @@ import pytest
 
 from anchor.etcd import etcd_pb2
 from tests.support.cluster.processes import Cluster, NodeProcess, running_cluster
-from tests.support.cluster.secure import new_token
+from tests.support.cluster.secure import new_token, running_secure_cluster
 from tests.support.cluster.writers import Writers
 from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
@@ -60,8 +60,8 @@ def client_credentials(certificates: Path) -> tuple[ssl.SSLContext, str]:
 def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None:
     """A rolling restart switches to permissive mode, and a second one to TLS only.
 
-    Authorization is enforced only while no node is permissive. An existing session stays valid, and
-    a retried write is still deduplicated.
+    Each node enforces authorization once it is strict. An existing session stays valid, and a
+    retried write is still deduplicated. Two more rolling restarts return to plaintext.
     """
     certificates = create_pki(tmp_path / "s", "node1", "node2", "node3")
     trust, token = client_credentials(certificates)
@@ -82,18 +82,39 @@ def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None
                 assert anonymous_read(node) == 404  # even while other nodes already require TLS
                 node.tls_context, node.token = trust, token
                 restart(cluster, node, f"--secure={certificates / node.node_id}")
+                assert anonymous_read(node) == 401  # even while other nodes are permissive
         assert node.request("PUT", "/kv/a", b"x")[0] == 200
-        for node in cluster.nodes:
-            eventually("a token is required", lambda: anonymous_read(node) == 401)  # noqa: B023
         node.token = new_token(node, "billing", "order")["token"]
         assert node.request("POST", f"/sessions/{session}/keepalive")[0] == 200
         assert node.request("PUT", path, b"paid", by_key)[1]["X-Replayed"] == "true"
         node.token = token
         check_grpc_access(node, certificates, token)
-        secure = f"--secure={certificates / node.node_id}"
-        restart(cluster, node, secure, "--secure-mode=permissive")
-        for node in cluster.nodes:
-            eventually("no token is required", lambda: anonymous_read(node) == 200)  # noqa: B023
+        with under_load(cluster, "returning", certificates):
+            for node in cluster.nodes:
+                assert anonymous_read(node) == 401
+                secure = f"--secure={certificates / node.node_id}"
+                restart(cluster, node, secure, "--secure-mode=permissive")
+                assert anonymous_read(node) == 200
+        with under_load(cluster, "returned"):
+            for node in cluster.nodes:
+                node.tls_context, node.token = None, ""
+                restart(cluster, node, "--insecure")
+
+
+def test_a_member_that_is_down_during_the_last_step_opens_no_node(tmp_path: Path) -> None:
+    certificates = create_pki(tmp_path / "s", "node1", "node2", "node3")
+    with running_secure_cluster(certificates, 3, "--secure-mode=permissive") as cluster:
+        *running, down = cluster.nodes
+        warning = "clients without a token have full access"
+        eventually("it is known to be open", lambda: warning in down.log_path.read_text())
+        down.kill_and_wait()
+        for node in running:
+            node.stop()
+            node._flags = (f"--secure={certificates / node.node_id}",)
+            node.start()
+        eventually("it serves", lambda: all(each.status() for each in running))
+        cluster.leader()
+        assert [anonymous_read(node) for node in running] == [401, 401]
 
 
 def anonymous_read(node: NodeProcess) -> int:

@@ -83,7 +83,7 @@ OWNERSHIP = (
         "idempotency-keys-shared",
         "a write is mistaken for another user's and is not applied",
         "api/auth/ownership.py",
-        "if self._authorizer.access.is_permissive_cluster\n",
+        "if self._authorizer.access.admits_anonymous\n",
         "if True\n",
         Tested(_TESTS + "test_an_idempotency_key_is_scoped_to_its_user"),
     ),

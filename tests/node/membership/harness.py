@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from types import SimpleNamespace
 
 import gevent
@@ -38,6 +38,9 @@ class FakeTransport:
 
     def set_members(self, members: Iterable[Member]) -> None:
         self.members = sorted(member.id for member in members)
+
+    def set_barred(self, is_barred: Callable[[str], bool]) -> None:
+        self.is_barred = is_barred
 
     def connected(self, member_id: str) -> bool:
         return member_id not in self._world.cut

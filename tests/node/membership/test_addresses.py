@@ -101,6 +101,9 @@ class FakeTransport:
         self._cluster = cluster
         self.dialled: dict[str, str] = {}
 
+    def set_barred(self, _is_barred: object) -> None:
+        pass
+
     def set_members(self, members: Iterable[Member]) -> None:
         """Record the address at which each member is dialed."""
         self.dialled = {member.id: member.address for member in members}

@@ -72,8 +72,9 @@ class Host:
         incarnation, contacts = peer.identity.incarnation, ((self.node.id, 0),)
         return Identification(peer.id, incarnation, "c", address, "", "", last_contacts=contacts)
 
-    def remove(self, member_id, _deadline, *, forwarded, leave_vacancy):
+    def remove(self, member_id, _deadline, *, forwarded, leave_vacancy, is_dead=True):
         assert forwarded
+        assert is_dead
         assert not leave_vacancy, "only replaced voters are removed within the hour"
         remaining = without_member(self.node.raft.configuration, member_id)
         self._scenario.propose_members(self.node, remaining)

@@ -92,14 +92,15 @@ def remove(client: Client, plan: RunSubcommand) -> int:
     """Remove a member from the cluster."""
     member_id, known = plan.operands[0], _known_ids(client)
     is_unknown = known and member_id not in known and member_id not in _vacancies(client)
-    has_certificate = not is_unknown and _uses_tls(client)  # before the endpoint may be removed
+    uses_tls = _uses_tls(client)  # before the endpoint may be removed
     client.remove(member_id)
     write(b"OK\n")
-    if has_certificate:
+    if uses_tls:
+        print_error(f"{member_id} now needs 'member add' to join, unless nodes share a certificate")
+    if uses_tls and not is_unknown:
         print_error(
-            f"warning: the certificate of {member_id} stays valid, and lets its holder join the "
-            "cluster; erase its key, or rotate the CA if others may have that key "
-            "(anchor.pyz help reference-security)"
+            f"warning: the certificate of {member_id} stays valid; erase its key, or rotate the CA "
+            "if others may have that key (anchor.pyz help reference-security)"
         )
     if is_unknown:  # still exits with 0, so that scripts can retry
         effect = Effect.NONE.phrase("removed")
