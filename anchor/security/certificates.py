@@ -119,6 +119,11 @@ class CertificateAuthority:
         return self._certificate.not_valid_after_utc
 
     @property
+    def has_expired(self) -> bool:
+        """Whether the CA's own certificate has expired."""
+        return self.expires_at <= datetime.now(UTC)
+
+    @property
     def pair(self) -> KeyPair:
         """The CA's certificate and key, in PEM."""
         return _pair(self._certificate, self._key)
@@ -158,6 +163,12 @@ class CertificateAuthority:
         except x509.ExtensionNotFound:
             return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(subject_key_id.value)
+
+    def has_issued(self, certificate: bytes) -> bool:
+        """Return whether this CA has signed a PEM certificate. False for a damaged one."""
+        with suppress(ValueError, *DECODING_ERRORS):
+            return self._has_signed(x509.load_pem_x509_certificate(certificate))
+        return False
 
     def _has_signed(self, certificate: x509.Certificate) -> bool:
         signed = certificate.signature, certificate.tbs_certificate_bytes

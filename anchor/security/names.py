@@ -27,6 +27,7 @@ NAME_RULE = (
     "starts with a letter, a digit or _, and does not end with a space"
 )
 
+ANY_NODE_DIRECTORY = "any-node"
 CA_FILE = "ca.crt"
 CA_KEY_FILE = "ca.key"
 NODE_FILES = "node.crt", "node.key"

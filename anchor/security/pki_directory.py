@@ -1,10 +1,12 @@
 """The directory that ``secure new`` creates: a CA, and one subdirectory to copy to each node.
 
 Only a renewal or a new host name overwrites existing files. Every change is atomic and durable.
+:mod:`anchor.security.ca_rotation` replaces the CA.
 """
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from shlex import quote
@@ -30,8 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
-ANY_NODE_DIRECTORY = "any-node"
-
+_PEM_KEY = re.compile(rb"-----BEGIN PRIVATE KEY-----.*?-----END PRIVATE KEY-----", re.DOTALL)
 _GITIGNORE = {".gitignore": b"# Private keys and tokens do not belong in a repository.\n*\n"}
 
 
@@ -69,15 +70,18 @@ def _new_admin_files() -> Contents:
 def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str] = ()) -> Issued:
     """Create directories for more nodes and users. An existing node gains the new hosts."""
     ca = _load_ca(directory)
+    trusted = _own_cas(directory) or ca.pair.certificate
     new_files: dict[Path, Contents] = {}
     renewed: dict[Path, KeyPair] = {}
     for node_id, hosts in nodes.items():
-        subdirectory = directory / (ANY_NODE_DIRECTORY if node_id == names.ANY_NODE else node_id)
+        subdirectory = directory / (
+            names.ANY_NODE_DIRECTORY if node_id == names.ANY_NODE else node_id
+        )
         if exists(old := subdirectory / names.NODE_FILES[0]):
             renewed[subdirectory] = _with_more_hosts(ca, old, hosts)
             continue
         new_files[subdirectory] = _certificate_files(
-            ca, ca.for_node(node_id, hosts), names.NODE_FILES
+            trusted, ca.for_node(node_id, hosts), names.NODE_FILES
         )
         new_files[subdirectory][names.ADMIN_HASH_FILE] = read_bytes(
             directory / names.ADMIN_HASH_FILE
@@ -85,7 +89,7 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
     for user in users:
         pair = ca.for_user(user)
         new_files[directory / f"user-{escape_name(user)}"] = _certificate_files(
-            ca, pair, names.USER_FILES
+            trusted, pair, names.USER_FILES
         )
     for subdirectory in new_files:
         if exists(subdirectory):
@@ -96,6 +100,20 @@ def add(directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str
     for subdirectory, pair in renewed.items():
         _replace_pair(subdirectory, pair, names.NODE_FILES)
     return Issued(list(new_files), list(renewed))
+
+
+def _own_cas(directory: Path) -> bytes:
+    """Return the trusted certificates whose keys are in ``ca.key``: two during a rotation."""
+    trusted, certificates = read_file(directory / names.CA_FILE), b""
+    for key in keys_in(read_file(directory / names.CA_KEY_FILE)):
+        with suppress(ValueError):  # an interrupted step has not added it, or has removed it
+            certificates += CertificateAuthority.load(KeyPair(trusted, key)).pair.certificate
+    return certificates
+
+
+def keys_in(pem: bytes) -> list[bytes]:
+    """Return the private keys that have the format in which ``secure`` writes them."""
+    return [key + b"\n" for key in _PEM_KEY.findall(pem)]
 
 
 def _with_more_hosts(ca: CertificateAuthority, old: Path, hosts: Iterable[str]) -> KeyPair:
@@ -115,22 +133,35 @@ def _alternative_names(certificate: bytes) -> set[x509.GeneralName]:
 
 def renew(directory: Path) -> list[Path]:
     """Replace the certificate and key in every subdirectory, keeping the names."""
-    ca = _load_ca(directory)
-    updated = []
-    for files in (names.NODE_FILES, names.USER_FILES):
-        for old in sorted(directory.glob(f"*/{files[0]}")):
-            _replace_pair(old.parent, _renewed(ca, old), files)
-            updated.append(old.parent)
-    if not updated:
+    ca, pairs = _load_ca(directory), pairs_below(directory)
+    for subdirectory, files in pairs:
+        renew_pair(ca, subdirectory, files)
+    return [subdirectory for subdirectory, _ in pairs]
+
+
+def pairs_below(directory: Path) -> list[tuple[Path, tuple[str, str]]]:
+    """Return each subdirectory with the names of its certificate and key; at least one."""
+    pairs = [
+        (subdirectory, files)
+        for files in (names.NODE_FILES, names.USER_FILES)
+        for subdirectory in sorted(directory.iterdir())
+        if exists(subdirectory / files[0])
+    ]
+    if not pairs:
         raise PkiError(
             f"{directory} has no subdirectory with a certificate; create one with secure add"
         )
-    return updated
+    return pairs
+
+
+def renew_pair(ca: CertificateAuthority, subdirectory: Path, files: tuple[str, str]) -> None:
+    """Replace one certificate and its key, keeping the names."""
+    _replace_pair(subdirectory, _renewed(ca, subdirectory / files[0]), files)
 
 
 def _renewed(ca: CertificateAuthority, old: Path, hosts: Iterable[str] = ()) -> KeyPair:
     try:
-        return renew_certificate(ca, _read(old), hosts)
+        return renew_certificate(ca, read_file(old), hosts)
     except ValueError as error:
         message = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
         raise PkiError(message) from None
@@ -160,31 +191,37 @@ def replace_administrator(directory: Path) -> list[Path]:
     return subdirectories or [directory]
 
 
-def _certificate_files(ca: CertificateAuthority, pair: KeyPair, files: tuple[str, str]) -> Contents:
+def _certificate_files(trusted: bytes, pair: KeyPair, files: tuple[str, str]) -> Contents:
     return {
-        names.CA_FILE: ca.pair.certificate,
+        names.CA_FILE: trusted,
         files[0]: pair.certificate,
         files[1]: pair.key,
     }
 
 
-def _load_ca(directory: Path) -> CertificateAuthority:
+def read_ca(directory: Path) -> CertificateAuthority:
+    """Return the CA that signs, even if it has expired. Raises PkiError."""
     paths = directory / names.CA_FILE, directory / names.CA_KEY_FILE
     try:
-        ca = CertificateAuthority.load(KeyPair(*map(_read, paths)))
+        ca = CertificateAuthority.load(KeyPair(*map(read_file, paths)))
         ca.check_intact(_certificates_below(directory))
     except ValueError as error:
         raise PkiError(f"{paths[0]} and {paths[1]} cannot be used: {error}") from None
-    if ca.expires_at <= datetime.now(UTC):
+    return ca
+
+
+def _load_ca(directory: Path) -> CertificateAuthority:
+    ca = read_ca(directory)
+    if ca.has_expired:
         raise PkiError(
-            f"the CA certificate {paths[0]} expired on {ca.expires_at:%Y-%m-%d}, so nodes "
-            "would reject what it signs; rotate the CA with secure new "
-            "(anchor.pyz help reference-security)"
+            f"the CA certificate {directory / names.CA_FILE} expired on {ca.expires_at:%Y-%m-%d}, "
+            "so nodes would reject what it signs; "
+            f"replace the CA with secure rotate {quote(str(directory))}"
         )
     return ca
 
 
-def _read(path: Path) -> bytes:
+def read_file(path: Path) -> bytes:
     """Return a certificate or a key. Raises PkiError."""
     try:
         return read_pem(path)
@@ -208,5 +245,5 @@ def ca_expiry_warning(directory: Path) -> str:
         return ""
     return (
         f"The CA expires on {expires_at:%Y-%m-%d}, and these certificates stop working then.\n"
-        "Replace the CA before that date: see anchor.pyz help reference-security."
+        f"Replace the CA before that date: anchor.pyz secure rotate {quote(str(directory))}"
     )

@@ -233,10 +233,7 @@ def _reject_chain(
     files: TlsFiles, error: ssl.SSLCertVerificationError, *, is_peer: bool
 ) -> NoReturn:
     if error.verify_code == _EXPIRED:
-        reject(
-            files.ca,
-            "has expired; rotate the CA with secure new (anchor.pyz help reference-security)",
-        )
+        reject(files.ca, "has expired; replace your CA, or run anchor.pyz secure rotate DIR")
     if error.verify_code == _WRONG_PURPOSE and is_peer:
         reject(files.certificate, "must allow server and client authentication: a node needs both")
     if error.verify_code == _WRONG_PURPOSE:

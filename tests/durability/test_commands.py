@@ -98,6 +98,8 @@ def test_secure(check, root):
     check(*COMMAND, "secure", "add", directory, "--node=n2=localhost")
     check(*COMMAND, "secure", "renew", directory)
     check(*COMMAND, "secure", "admin", directory)
+    for step in 1, 2, 3:
+        check(*COMMAND, "secure", "rotate", directory, f"--step={step}")
 
 
 def test_reencrypt_of_a_file(check, root, tmp_path):

@@ -71,15 +71,15 @@ def check_certificates(cluster: Cluster) -> list[Finding]:
         )
         if certificate["is_ca"]:
             advice = (
-                "Rotate the CA as 'help reference-security' describes. To create the new one, run"
+                "Rotate the CA (see 'help reference-security'). If it is from 'secure new', run"
             )
-            command = _new_certificates(cluster, f"{_CERTIFICATES}-new")
+            action = "rotate"
         else:
             renewal = deployment_of(cluster, member_id).renewal_advice(certificate["file"])
             advice = f"{renewal}, which needs no restart. If it is from 'secure new', run"
-            command = deployment_of(cluster).subcommand(
-                "secure", "renew", _ca_directory(cluster) or _CERTIFICATES
-            )
+            action = "renew"
+        directory = _ca_directory(cluster) or _CERTIFICATES
+        command = deployment_of(cluster).subcommand("secure", action, directory)
         result = Result.WARN if days > FAILURE_DAYS else Result.FAIL
         problems.append(Finding(result, message, [member_id], Fix(advice, command)))
     days = min(certificate["days_left"] for certificate in certificates.values())

@@ -1,16 +1,18 @@
 """The manual's remedies for a stolen host and a lost certificate, run as it prints them."""
 
 import shutil
+import socket
 import ssl
 from contextlib import closing
 
 import pytest
 
-from anchor.security.names import set_default_directory
+from anchor.security.names import ANY_NODE, set_default_directory
 from tests.support.cluster import forking
 from tests.support.cluster.manual_setup import plain_arguments, shell_blocks, shell_environment
 from tests.support.cluster.processes import RESPONSE_SECONDS
 from tests.support.cluster.secure import running_secure_cluster, with_certificate
+from tests.support.cluster.writers import Writers
 from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
@@ -34,7 +36,9 @@ class Administrator:
         return done.stdout
 
     def copy_to(self, node):
-        shutil.copytree(self.secure / node.node_id, self.hosts / node.node_id, dirs_exist_ok=True)
+        shared = self.secure / "any-node"
+        source = shared if shared.exists() else self.secure / node.node_id
+        shutil.copytree(source, self.hosts / node.node_id, dirs_exist_ok=True)
         node.tls_context = ssl.create_default_context(cafile=self.secure / "ca.crt")
 
     def distribute(self, nodes):
@@ -51,8 +55,61 @@ def wait_for_log(nodes, text):
     eventually(f"logged: {text}", lambda: all(text in n.log_path.read_text() for n in nodes))
 
 
+def rotation_commands():
+    """Return the three steps, and the review after a leak."""
+    first, second, review = shell_blocks("reference-security", "Rotating the CA")
+    return first, second, second.replace("--step 2", "--step 3"), review
+
+
+def test_a_cluster_with_a_shared_certificate_serves_throughout_a_rotation(tmp_path):
+    *steps, _ = rotation_commands()
+    hosts = create_pki(tmp_path / "hosts", ANY_NODE, users=("reports",))
+    for number in 1, 2, 3:
+        shutil.copytree(hosts / "any-node", hosts / f"node{number}")
+    with running_secure_cluster(hosts, 3) as cluster:
+        admin, nodes = Administrator(tmp_path, cluster), cluster.nodes
+        for node in nodes:
+            shutil.rmtree(admin.secure / node.node_id)
+        admin.run("./anchor.pyz user grant reports --read app/")
+        trust = ssl.create_default_context(cafile=admin.secure / "ca.crt")
+        with Writers(cluster, 3, "w", tls_context=trust, token=nodes[0].token) as writers:
+            for step in steps:
+                user = shutil.copytree(admin.secure / "user-reports", tmp_path / step[-1])
+                admin.run(step)
+                for node in nodes:
+                    admin.distribute([node])
+                    # New connections of a user who still has the files of the previous step
+                    statuses = [with_certificate(n, user).request("GET", "/whoami") for n in nodes]
+                    assert [status for status, *_ in statuses] == [200] * 3
+                trust.load_verify_locations(admin.secure / "ca.crt")
+        assert writers.acknowledged
+        assert writers.errors == []
+
+        for node in nodes:
+            assert is_accepted(node.port, admin.secure / "any-node/node", trusting=admin.secure)
+            assert not is_accepted(node.port, hosts / "any-node/node", trusting=admin.secure)
+            old_user = hosts / "user-reports/client"
+            assert not is_accepted(node.http_port, old_user, trusting=admin.secure)
+
+
+def is_accepted(port, stem, trusting):
+    """Return whether a port accepts the certificate. With TLS 1.2, the handshake shows that."""
+    context = ssl.create_default_context(cafile=trusting / "ca.crt")
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    context.set_alpn_protocols(["h2"])
+    context.load_cert_chain(stem.with_suffix(".crt"), stem.with_suffix(".key"))
+    with socket.create_connection(("127.0.0.1", port), RESPONSE_SECONDS) as connection:
+        try:
+            context.wrap_socket(connection, server_hostname="localhost").close()
+        except ssl.SSLError as error:
+            if error.reason != "TLSV1_ALERT_UNKNOWN_CA":
+                raise
+            return False
+    return True
+
+
 def test_a_rotation_of_the_ca_excludes_a_stolen_host_and_nobody_else(tmp_path):
-    *steps, review = shell_blocks("reference-security", "Rotating the CA")
+    *steps, review = rotation_commands()
     hosts = create_pki(tmp_path / "hosts", "node1", "node2", "node3", users=("reports",))
     with running_secure_cluster(hosts, 3) as cluster:
         admin, (*kept, stolen) = Administrator(tmp_path, cluster), cluster.nodes

@@ -16,7 +16,7 @@ from anchor.cli.parse.actions import LocalPlan, Plan
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
 from anchor.cli.terminal.errors import fail, print_note
-from anchor.cli.terminal.output import ERROR, OK
+from anchor.cli.terminal.output import ERROR, OK, USAGE, ask, may_ask
 from anchor.cli.usage.help import Help
 from anchor.conventions.files import read_pem
 from anchor.conventions.text import printable
@@ -24,6 +24,7 @@ from anchor.security.names import (
     ADMIN_HASH_FILE,
     ADMIN_TOKEN_FILE,
     ANY_NODE,
+    ANY_NODE_DIRECTORY,
     CA_FILE,
     CA_KEY_FILE,
     NODE_FILES,
@@ -35,6 +36,8 @@ from anchor.system.fsync import sync_ancestors, sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+
+    from anchor.security.ca_rotation import Rotation
 
 HOST_OPTIONS = (
     Option("node", "ID=HOST,...", value_types.nodes_and_hosts, OWN,
@@ -48,14 +51,19 @@ SECURE_OPTIONS = (
     Option("user", "NAME,...", value_types.user_names, OWN,
            "issue a client certificate for this user", "list"),
 )  # fmt: skip
+_STEP_OPTION = Option(
+    "step", "N", value_types.integer(1, 3), OWN,
+    "take this step without a question; if it is the last one taken, change nothing",
+)  # fmt: skip
 
 _ACTIONS = {
     "new": Syntax(HOST_OPTIONS, summary="create a CA", takes_path=True),
     "add": Syntax(SECURE_OPTIONS, summary="issue more certificates", takes_path=True),
     "renew": Syntax(summary="reissue all certificates", takes_path=True),
+    "rotate": Syntax((_STEP_OPTION,), summary="replace the CA, in three steps", takes_path=True),
     "admin": Syntax(summary="replace the administrator token", takes_path=True),
 }
-_ACTIONS_WITHOUT_FLAGS = ("renew", "admin")
+_WHOLE_DIRECTORY_ACTIONS = ("renew", "rotate", "admin")
 
 _INSTALL = "sudo /usr/local/bin/anchor.pyz install"  # RHEL's sudo does not search that directory
 
@@ -64,6 +72,22 @@ Copy each directory to its machine, over the old one. A node from 'install' has
 its own copy of the files, so also run this on its machine:
   {_INSTALL} --secure DIR
 Running nodes load the new files within 5 s, without a restart."""
+
+_AFTER_STEP = {
+    1: """\
+Every ca.crt now has the old CA and a new one.
+Give {ca} to every other client, and restart the clients that keep running.""",
+    2: """\
+The new CA has reissued all certificates and keys.
+Restart the clients that use one of them. Other clients need nothing.""",
+    3: """\
+Every ca.crt now has only the new CA.
+Give {ca} to every other client, and restart the clients that keep running.""",
+}
+_AFTER_ROTATION = """\
+A node rejects the old certificates once it has loaded these files, but keeps its
+open connections. If a key has leaked, restart the nodes one at a time, and check
+the members, users and tokens (anchor.pyz help reference-security)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,32 +98,39 @@ class RunSecure(LocalPlan):
     directory: Path
     nodes: Mapping[str, tuple[str, ...]]
     users: tuple[str, ...] = ()
+    step: int | None = None
 
 
 def run(plan: RunSecure) -> int:
     """Run the subcommand and return the exit code."""
+    from anchor.security.pki_directory import PkiError  # noqa: PLC0415 - loads cryptography
+
+    try:
+        return _rotate(plan) if plan.action == "rotate" else _issue(plan)
+    except PkiError as error:
+        return fail(f"secure {plan.action}", str(error), ERROR)
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        reason = f"{error.filename or plan.directory}: {error.strerror or error}"
+        return fail(f"secure {plan.action}", reason, ERROR)
+
+
+def _issue(plan: RunSecure) -> int:
     from anchor.security import pki_directory  # noqa: PLC0415 - loads cryptography
 
     directory = plan.directory
     created: list[Path] = []
     renewed: list[Path] = []
-    try:
-        if plan.action == "new":
-            created = pki_directory.create(directory, plan.nodes)
-        elif plan.action == "add":
-            created, renewed = pki_directory.add(directory, plan.nodes, plan.users)
-        elif plan.action == "renew":
-            renewed = pki_directory.renew(directory)
-        else:
-            pki_directory.replace_administrator(directory)
-        warning = (
-            pki_directory.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
-        )
-    except pki_directory.PkiError as error:
-        return fail(f"secure {plan.action}", str(error), ERROR)
-    except OSError as error:
-        reason = f"{error.filename or directory}: {error.strerror or error}"
-        return fail(f"secure {plan.action}", reason, ERROR)
+    if plan.action == "new":
+        created = pki_directory.create(directory, plan.nodes)
+    elif plan.action == "add":
+        created, renewed = pki_directory.add(directory, plan.nodes, plan.users)
+    elif plan.action == "renew":
+        renewed = pki_directory.renew(directory)
+    else:
+        pki_directory.replace_administrator(directory)
+    warning = pki_directory.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
     if plan.action == "admin":
         print(_admin_token_message(directory), flush=True)
     if created:
@@ -110,6 +141,54 @@ def run(plan: RunSecure) -> int:
     if warning:
         print_note(warning)
     return OK
+
+
+def _rotate(plan: RunSecure) -> int:
+    """Take the next step. A later one than the first needs its number or a confirmation.
+
+    Nothing here shows whether the files were distributed, so a mere repeat must not advance.
+    """
+    from anchor.security.ca_rotation import Rotation  # noqa: PLC0415 - loads cryptography
+
+    rotation = Rotation(plan.directory)
+    taken = rotation.steps_taken()
+    step = plan.step or taken + 1
+    command = f"anchor.pyz secure rotate {shlex.quote(_display_path(plan.directory))} --step"
+    if step not in {taken, taken + 1}:
+        state = f"step {taken} of 3 is the last one taken" if taken else "no rotation is under way"
+        reason = f"--step {step}: {state}, so nothing was changed; the next step is: "
+        return fail("secure rotate", f"{reason}{command} {taken + 1}", ERROR)
+    if taken and plan.step is None:
+        distributed = f"every node and client use the files of step {taken}"
+        question = f"Step {step} locks out those with older files. Does {distributed}?"
+        if not (may_ask() and ask(question)):
+            reason = f"nothing was changed; first let {distributed}, and then run: {command} {step}"
+            return fail("secure rotate", reason, ERROR if may_ask() else USAGE)
+    if step > taken:
+        rotation.take_next_step()
+    outcome = "is done" if step > taken else "was already done"
+    print(f"Step {step} of 3 {outcome}. {_duties(plan, rotation, step, command)}", flush=True)
+    return OK
+
+
+def _duties(plan: RunSecure, rotation: Rotation, step: int, command: str) -> str:
+    """Return what to distribute after a step, and how to continue."""
+    if rotation.has_old_ca_expired:
+        return f"The old CA has expired, so distribute nothing yet. Run:\n  {command} {step + 1}"
+    lines = [
+        _AFTER_STEP[step].format(ca=_display_path(plan.directory / CA_FILE)),
+        f"Distribute {_display_paths(rotation.subdirectories)}.",
+        _AFTER_RENEWAL,
+    ]
+    if any(each.name == ANY_NODE_DIRECTORY for each in rotation.subdirectories):
+        lines.append("On Kubernetes, update the Secret (anchor.pyz help reference-kubernetes).")
+    if step == 3:
+        return "\n".join((*lines, _AFTER_ROTATION))
+    lines += [
+        "Once every node has logged 'loaded a new certificate', and the clients are done:",
+        f"  {command} {step + 1}",
+    ]
+    return "\n".join(lines)
 
 
 def _admin_token_message(directory: Path) -> str:
@@ -202,27 +281,29 @@ def _parse(line: CommandLine) -> Plan:
     nodes = dict(sources.get("node", {}))
     if "any-node" in sources.given:
         nodes[ANY_NODE] = sources.get("any-node", ())
-    users = sources.get("user", ())
+    users, step = sources.get("user", ()), sources.get("step")
     action, *operands = line.operands or ("",)
     directory = _directory_operand(operands, action, problems)
     if action not in _ACTIONS:
         problem = f"unknown action {printable(action, 60)}" if action else "missing action"
-        problems[:] = [f"secure: {problem}; use new, add, renew or admin"]
+        problems[:] = [f"secure: {problem}; use new, add, renew, rotate or admin"]
+    elif action != "rotate" and "step" in sources.given:
+        problems.append("--step: applies only to secure rotate")
     elif action == "renew" and nodes:
         problems.append(
             "secure renew: applies to the whole directory; to add a name to a node's certificate, "
             "run secure add with these flags"
         )
-    elif action in _ACTIONS_WITHOUT_FLAGS and flags.options:
+    elif action in _WHOLE_DIRECTORY_ACTIONS and sources.given.keys() - {"step"}:
         problems.append(f"secure {action}: applies to the whole directory; remove the flags")
     elif action == "new" and users:
         problems.append("--user: applies only to secure add")
-    elif action not in _ACTIONS_WITHOUT_FLAGS and not (flags.options or flags.unknown):
+    elif action not in _WHOLE_DIRECTORY_ACTIONS and not (flags.options or flags.unknown):
         problems.append(f"secure {action}: specify a node, such as --node node1=10.0.0.1")
     if problems:
         return line.usage_errors()
     return RunSecure(
-        action, directory, nodes, users, warnings=tuple(unknown_variables(line.environ))
+        action, directory, nodes, users, step, warnings=tuple(unknown_variables(line.environ))
     )
 
 
@@ -277,6 +358,21 @@ _HELP = {
         page="security",
         details=_FILES_HELP,
     ),
+    "rotate": Help(
+        "secure rotate DIR",
+        "take the next of the three steps that replace the CA",
+        examples=(
+            "anchor.pyz secure rotate ./secure",
+            "anchor.pyz secure rotate ./secure --step 2",
+        ),
+        page="reference-security",
+        details=(
+            "Step 1 adds a new CA to every ca.crt, step 2 reissues all certificates, and step 3 "
+            "removes all other CAs. Each step names the files to distribute before the next. "
+            "Steps 2 and 3 ask whether you have done so. Repeat an interrupted step to finish it."
+        ),
+        flags=(_STEP_OPTION,),
+    ),
     "admin": Help(
         "secure admin DIR",
         "replace a lost administrator token",
@@ -287,4 +383,8 @@ _HELP = {
 }
 
 
-SUBCOMMANDS = {"secure": LocalSubcommand(_parse, _HELP, Syntax(SECURE_OPTIONS), actions=_ACTIONS)}
+SUBCOMMANDS = {
+    "secure": LocalSubcommand(
+        _parse, _HELP, Syntax((*SECURE_OPTIONS, _STEP_OPTION)), actions=_ACTIONS
+    )
+}

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import os
+import pty
 import stat
 import subprocess
+from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
 from cryptography import x509
 
+from anchor.security.certificates import CA_DAYS, CertificateAuthority
 from anchor.security.names import user_in
 from tests.support.api.serving import serving
-from tests.support.cli.processes import run
+from tests.support.cli.processes import COMMAND, environment, run
 
 pytestmark = pytest.mark.system
 
@@ -114,6 +118,62 @@ def test_add_gives_an_existing_node_more_names(tmp_path: Path) -> None:
     assert contents(tmp_path) == after
 
 
+def test_rotate_never_advances_by_a_repeat_and_skips_no_step(tmp_path: Path) -> None:
+    def rotate(*flags: str) -> tuple[int, str, set[str]]:
+        before = contents(tmp_path / "s")
+        done = run("secure", "rotate", "s", *flags, cwd=tmp_path)
+        changed = {name for name, _ in contents(tmp_path / "s").items() ^ before.items()}
+        return done.returncode, (done.stdout + done.stderr).decode(), changed
+
+    run("secure", "new", "s", "--node=a=localhost", cwd=tmp_path)
+    trust, pair = {"ca.key", "ca.crt", "a/ca.crt"}, {"ca.key", "a/node.crt", "a/node.key"}
+    for step, files in enumerate((trust, pair, trust), 1):
+        for wrong in {1, 2, 3} - {step - 1, step}:
+            code, error, changed = rotate(f"--step={wrong}")
+            assert (code, changed) == (1, set())
+            assert error.endswith(f"secure rotate ./s --step {step}\n")
+        if step > 1:
+            code, error, changed = rotate()
+            assert (code, changed) == (2, set())
+            assert error.endswith(f"secure rotate ./s --step {step}\n")
+            code, output, changed = rotate(f"--step={step - 1}")
+            assert (code, changed) == (0, set())
+            assert output.startswith(f"Step {step - 1} of 3 was already done.")
+        code, output, changed = rotate(f"--step={step}")
+        assert (code, changed) == (0, files)
+        assert "Distribute ./s/a.\n" in output
+        assert ("Give ./s/ca.crt to every other client" in output) == (files is trust)
+        assert stat.S_IMODE((tmp_path / "s/ca.key").stat().st_mode) == 0o600
+    assert rotate("--step=3")[::2] == (1, set())
+
+
+@pytest.mark.parametrize(("answer", "code"), [(b"y\n", 0), (b"\n", 1)])
+def test_rotate_asks_on_a_terminal(tmp_path: Path, answer: bytes, code: int) -> None:
+    run("secure", "new", "s", "--node=a=localhost", cwd=tmp_path)
+    run("secure", "rotate", "s", cwd=tmp_path)
+    before = contents(tmp_path)
+    terminal, child_end = pty.openpty()
+    os.write(terminal, answer)
+    done = subprocess.run(
+        [*COMMAND, "secure", "rotate", "s"], stdin=child_end, stdout=child_end, stderr=child_end,
+        cwd=tmp_path, env=environment(), check=False, timeout=60,
+    )  # fmt: skip
+    os.close(terminal)
+    os.close(child_end)
+    assert (done.returncode, contents(tmp_path) == before) == (code, code == 1)
+
+
+def test_rotate_replaces_an_expired_ca_with_one_distribution(tmp_path: Path) -> None:
+    run("secure", "new", "s", "--node=a=localhost", cwd=tmp_path)
+    expired = CertificateAuthority.new(datetime.now(UTC) - timedelta(days=CA_DAYS + 1)).pair
+    (tmp_path / "s/ca.crt").write_bytes(expired.certificate)
+    (tmp_path / "s/ca.key").write_bytes(expired.key)
+    assert run("secure", "renew", "s", cwd=tmp_path).stderr.endswith(b"secure rotate s\n")
+    outputs = [run("secure", "rotate", "s", f"--step={n}", cwd=tmp_path).stdout for n in (1, 2, 3)]
+    assert [b"distribute nothing yet" in each for each in outputs] == [True, True, False]
+    assert run("secure", "renew", "s", cwd=tmp_path).returncode == 0
+
+
 def test_admin_replaces_the_token_in_the_whole_directory_or_one_node_directory(
     tmp_path: Path,
 ) -> None:
@@ -194,7 +254,10 @@ def test_token_flag_is_rejected_without_echoing_its_value(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("", "secure: missing action; use new, add, renew or admin"),
+        ("", "secure: missing action; use new, add, renew, rotate or admin"),
+        ("rotate s --step 4", "--step 4"),
+        ("rotate s --user a", "applies to the whole directory; remove the flags"),
+        ("new s --node a=b --step 1", "--step: applies only to secure rotate"),
         ("new", "secure new: usage: secure new DIR"),
         ("new s", "secure new: specify a node, such as --node node1=10.0.0.1"),
         ("new s --node a", "--node a: expected ID=HOST, such as node1=10.0.0.1"),
