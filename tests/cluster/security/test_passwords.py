@@ -65,6 +65,29 @@ def test_auth_enable_closes_every_api_on_every_node_until_auth_disable(tmp_path)
         assert all(node.request("GET", "/kv/secret")[2] == b"t" for node in (first, second, third))
 
 
+def test_user_revoke_always_revokes_and_names_the_role_that_keeps_the_access(tmp_path):
+    with running_cluster(tmp_path, 1) as cluster:
+        node = cluster.leader()
+        provision(node, *RECIPE, "user add ops:pw", "user grant-role ops root", "auth enable")
+        token = log_in(node, "root")
+
+        def user(line):
+            endpoint = f"--endpoints={node.host}:{node.http_port}"
+            return processes.run("user", *line.split(), endpoint, ANCHOR_TOKEN=token)
+
+        user("grant ops --admin --state")
+        result = user("revoke ops --admin --state")
+        assert (result.returncode, result.stdout) == (1, b"")
+        assert user("show ops").stdout == b"MAY  WHAT\ndo   what the role root may\n"
+        provision(node, f"--user=root:pw {result.stderr.decode().partition('run: etcdctl ')[2]}")
+        assert user("revoke ops --admin").stdout == b"OK\n"
+
+        user("grant app --write app/x/")
+        result = user("revoke app --write app/x/")
+        assert (result.returncode, result.stdout) == (0, b"OK\n")
+        assert b"app may still write app/* through the role app" in result.stderr
+
+
 def test_changing_users_disturbs_no_client_of_an_open_cluster(tmp_path):
     def write(node):
         statuses = set()

@@ -181,6 +181,40 @@ def test_revoke_prefers_the_literal_prefix_and_says_what_remains(anchor):
     assert anchor("user", "revoke", "cy", "--read", "app/*").returncode == 1
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "user revoke typo --admin",
+        "user revoke typo --read app/",
+        "user remove typo",
+        "user remove typo:ann",
+        "user unblock typo",
+        "token revoke 0123456789ab",
+        "issuer remove typo",
+    ],
+)
+def test_revoking_from_a_mistyped_name_fails_and_creates_nothing(anchor, line):
+    result = anchor(*line.split())
+    assert (result.returncode, result.stdout) == (3, b"")
+    assert b"typo" not in anchor("user", "list").stdout
+
+
+def test_revoke_succeeds_beside_an_overlapping_grant_and_names_it(anchor):
+    anchor("user", "grant", "di", "--read=app/,app/secret/,app/secret/a/,apple/", "--write=app/")
+    anchor("user", "grant", "di", "--read-key=app/,app/secret/k", "--state")
+    result = anchor("user", "revoke", "di", "--read", "app/secret/")
+    assert (result.returncode, result.stdout) == (0, b"OK\n")
+    named = re.findall(r"di may still (.*) through another grant", result.stderr.decode())
+    assert named == ["read app/*", "read app/secret/a/*", "read the key app/secret/k"]
+    assert b"app/secret/*" not in anchor("user", "show", "di").stdout
+
+
+def test_an_administrator_can_revoke_its_own_permission(anchor):
+    token = anchor("token", "new", "a:self", "--admin").stdout.decode().strip()
+    result = anchor("user", "revoke", "a:self", "--admin", token=token)
+    assert (result.returncode, result.stderr) == (0, b"")
+
+
 def test_an_issuer_is_added_used_and_removed(anchor, tmp_path):
     issuer = FakeIssuer()
     (keys := tmp_path / "keys.json").write_text(json.dumps(issuer.key_set))
@@ -194,7 +228,15 @@ def test_an_issuer_is_added_used_and_removed(anchor, tmp_path):
     assert (removed.returncode, removed.stdout) == (0, b"OK\n")
     assert b"only if it is spelled exactly" in removed.stderr
     assert anchor("put", "ops/k", "v", token=ann).returncode == 0
-    anchor("user", "grant", "corp:Ann", "--state")
+    anchor("user", "grant", "corp:Ann", "--state", "--write=ops/k")
+    assert anchor("user", "revoke", "corp:Ann", "--write=ops/k").stderr.endswith(
+        b"corp:Ann may still write ops/* if it is in the group corp/ops\n"
+    )
+    unrecorded = anchor("user", "revoke", "corp:bob", "--admin")
+    assert (unrecorded.returncode, unrecorded.stdout) == (3, b"")
+    mistyped = anchor("user", "remove", "corp:ANN")
+    assert (mistyped.returncode, mistyped.stdout) == (1, b"")
+    assert b"corp:Ann is another name and keeps its access" in mistyped.stderr
     assert anchor("user", "remove", "corp:Ann").stderr == b""
     assert b"corp:Ann was removed" in anchor("put", "ops/k", "v", token=ann).stderr
 
