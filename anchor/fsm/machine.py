@@ -13,7 +13,7 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from anchor.fsm.apply.access import access_records, read_access_version
+from anchor.fsm.apply.access import access_records, read_access_version, updated_access_records
 from anchor.fsm.apply.batch import (
     EXPIRY_INTERVAL_MS,
     AppliedEntry,
@@ -145,6 +145,7 @@ class StateMachine(KeyReader):
         self._idempotency_keys = IdempotencySummary.load(applied.idempotency_key_count)
         self._ttl_queue = TtlQueueHead.load(store)
         self.access_version = read_access_version(store)
+        self._access: Mapping[bytes, bytes] | None = None  # until the first call of ``access``
         # Whether some keys or sessions that are due were left for the next entry.
         second_ms = self.clock_ms - self.clock_ms % EXPIRY_INTERVAL_MS
         self.has_more_to_expire = self.revision > 0 and self.earliest_expiry_ms <= second_ms
@@ -260,9 +261,14 @@ class StateMachine(KeyReader):
         stored_keys = attached_keys(self._store, session, start=records.KEY_PREFIX + start)
         return [key[len(records.KEY_PREFIX) :] for key in islice(stored_keys, limit)]
 
-    def access(self) -> dict[bytes, bytes]:
-        """Return all access records by name, as of ``access_version``. Takes 1 µs per record."""
-        return access_records(self._store)
+    def access(self) -> Mapping[bytes, bytes]:
+        """Return all access records in order of their names, as of ``access_version``.
+
+        The first call takes 1 µs per record. Later entries do not change the result.
+        """
+        if self._access is None:
+            self._access = access_records(self._store)
+        return self._access
 
     @property
     def earliest_expiry_ms(self) -> int:
@@ -482,10 +488,15 @@ class StateMachine(KeyReader):
         if staged.revocations is not self.revocations:
             self.revocations.update(staged.revocations)
         if staged.access_version is not None:
-            self.access_version = staged.access_version
+            self._accept_access(staged.access_version, staged.changes)
         self.has_more_to_expire = staged.has_more_to_expire
         if staged.configuration is not None:
             self.configuration_index, self.configuration = staged.configuration
+
+    def _accept_access(self, version: int, changes: Changes) -> None:
+        self.access_version = version
+        if self._access is not None:
+            self._access = updated_access_records(self._access, changes)
 
     def _notify_listeners(self, history: StagedHistory) -> None:
         if history.was_bumped or history.revoked_at:

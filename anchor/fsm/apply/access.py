@@ -20,6 +20,8 @@ from anchor.fsm.encoding.records import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from anchor.fsm.apply.context import EntryContext
     from anchor.fsm.apply.kv import StagedKv
     from anchor.fsm.mvcc.revocations import ReadableStore
@@ -39,6 +41,21 @@ def access_records(store: ReadableStore) -> dict[bytes, bytes]:
     """Return all access records by name."""
     start = len(ACCESS_PREFIX)
     return {key[start:]: decode_access(record) for key, record in store.iterate(ACCESS_PREFIX)}
+
+
+def updated_access_records(
+    records: Mapping[bytes, bytes], changes: Mapping[bytes, bytes | None]
+) -> dict[bytes, bytes]:
+    """Return what ``access_records`` would after these changes of the store."""
+    updated = dict(records)
+    for key, record in changes.items():
+        if key.startswith(ACCESS_PREFIX):
+            name = key.removeprefix(ACCESS_PREFIX)
+            if record is None:
+                updated.pop(name, None)
+            else:
+                updated[name] = decode_access(record)
+    return {name: updated[name] for name in sorted(updated)}
 
 
 def set_access(command: SetAccess, kv: StagedKv, context: EntryContext) -> ResultFields:

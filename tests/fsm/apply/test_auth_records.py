@@ -36,6 +36,18 @@ def test_an_update_is_a_compare_and_swap_on_the_version() -> None:
     assert member.machine.access_version == 2
 
 
+def test_the_records_in_memory_follow_the_store_and_leave_earlier_results_alone() -> None:
+    member = Member()
+    member.execute(SetAccess(0, ((b"b", b"1"), (b"c", b"2"))))
+    before = member.machine.access()
+    changes = (b"a", b"3"), (b"c", b""), (b"missing", b"")
+    member.execute(Write(b"a", b"a key"), SetAccess(1, changes))
+    assert before == {b"b": b"1", b"c": b"2"}
+    assert [*member.machine.access().items()] == [(b"a", b"3"), (b"b", b"1")]
+    member.machine.load(DictStore())
+    assert member.machine.access() == {}
+
+
 def test_access_records_are_not_keys_and_have_no_revisions() -> None:
     member = Member()
     member.execute(Write(b"a", b"value"))
