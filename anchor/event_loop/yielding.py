@@ -21,7 +21,7 @@ from gevent.hub import Waiter
 from anchor.event_loop.request_trace import Queueing
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable, Iterator
     from types import ModuleType
 
 YIELD_INTERVAL_SECONDS = 0.001  # the longest slice of a long task
@@ -150,6 +150,14 @@ class Yielder:
             slice_seconds = min(max(waited_seconds / 2, MIN_SLICE_SECONDS), slice_seconds)
         self._yield_at = time.perf_counter() + slice_seconds
         return True
+
+
+def yielding[T](items: Iterable[T]) -> Iterator[T]:
+    """Iterate as a long task, which lets other greenlets run between two items."""
+    yielder = Yielder()
+    for item in items:
+        yield item
+        yielder.maybe_yield()
 
 
 class TimeSlice:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from anchor.api.kv.listing import MAX_PAGE_SIZE
 from anchor.api.openapi import common
 from anchor.api.openapi.common import (
     ENCODING,
@@ -37,6 +38,10 @@ _TTL = number(
     default=DEFAULT_TTL_SECONDS,
 )
 _LISTED = {"session": _ID[:16], "owner": "ann", "ttl_seconds": 15, "seconds_left": 12.3, "keys": 2}
+_LOCK_LIMIT = (
+    "The most locks in a page. By default, a page ends only at about 16 MiB. Omit this to list all "
+    "locks, because the node visits every session for each page."
+)
 _LINKS = {
     name: {"operationId": name, "parameters": {"session": "$response.body#/session"}}
     for name in ("keepSessionAlive", "closeSession")
@@ -189,7 +194,7 @@ PATHS = {
                 query("prefix", text("Selects the names that begin with these bytes."), "jobs/"),
                 query("after", text("Starts after this name: the previous page's `next`.")),
                 common.READABLE,
-                common.LIMIT,
+                query("limit", count(_LOCK_LIMIT, minimum=1, maximum=MAX_PAGE_SIZE)),
                 common.CONSISTENCY,
             ),
         )

@@ -32,6 +32,8 @@ PAGE_BYTES = 16 << 20
 VALUES_PAGE_BYTES = 1 << 20
 """A page that includes the values ends after this many bytes of keys and values."""
 
+_QUEUE_ENTRY_BYTES = 400  # of a response, apart from the key and the value
+
 
 class ReadPosition(NamedTuple):
     """The node's applied position at a read. ``as_of`` is a requested earlier revision, or 0."""
@@ -82,14 +84,21 @@ class LockPage(NamedTuple):
 def page_of_locks(
     snapshot: ReadSnapshot, query: ListQuery, limit: int, position: ReadPosition
 ) -> LockPage:
-    """Return up to ``limit`` of the current locks."""
+    """Return up to ``limit`` of the current locks, or with 0 all that fit into a page.
+
+    Each page has to visit every session, so listing all locks in small pages is quadratic.
+    """
     page: list[Lock] = []
+    size_bytes = 0
     for lock in list_locks(snapshot.view, query):
         snapshot.pause()
         if lock is not None:
-            if len(page) == limit:
+            if 0 < limit <= len(page) or size_bytes > PAGE_BYTES:
                 return LockPage(page, page[-1].name, position)
             page.append(lock)
+            size_bytes += sum(
+                _QUEUE_ENTRY_BYTES + len(each.key) + len(each.value or b"") for each in lock.queue
+            )
     return LockPage(page, None, position)
 
 

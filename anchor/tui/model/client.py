@@ -133,7 +133,7 @@ class DashboardClient(Client):
 
     def locks(self, prefix: bytes = b"") -> LockPage:
         """Read the first page of readable locks with a prefix."""
-        request = page_request("/locks", "stale", prefix=prefix)
+        request = page_request("/locks", "stale", prefix=prefix, limit=1000)
         response = readable_page(self, request, prefix)
         with parsing(response):
             return parse_locks(json_object(response))

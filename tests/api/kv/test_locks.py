@@ -84,6 +84,18 @@ def test_locks_are_paginated_in_name_order(client: TestClient) -> None:
     assert client.simulate_get("/locks", query_string="limit=0").status_code == 400
 
 
+def test_without_a_limit_only_its_size_ends_a_page(
+    client: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each page visits all sessions, so small pages would make a whole listing quadratic."""
+    monkeypatch.setattr("anchor.api.kv.listing.MAX_PAGE_SIZE", 1)
+    monkeypatch.setattr("anchor.node.reads.listing.PAGE_BYTES", 2 * MAX_VALUE_BYTES)
+    for name in "abc":
+        join_queue(client, name, "x" * MAX_VALUE_BYTES)
+    assert (names(client), locks(client)["next"]) == (["a", "b"], "b")
+    assert names(client, "after=b") == ["c"]
+
+
 def test_long_values_are_omitted(client: TestClient) -> None:
     join_queue(client, "a", "x" * MAX_VALUE_BYTES)
     join_queue(client, "b", "x" * (MAX_VALUE_BYTES + 1))
