@@ -5,7 +5,7 @@ install_packages() { # the packages from curl on are for the system tests
     command -v apt-get >/dev/null || return 0
     local package missing=()
     for package in python3 python3-venv git ca-certificates curl gcc libc6-dev jq openssl systemd \
-        exfatprogs exfat-fuse xfsprogs; do
+        exfatprogs exfat-fuse xfsprogs iproute2; do
         [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] ||
             missing+=("$package")
     done

@@ -202,7 +202,8 @@ def installed(file, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS)
-def test_install_keeps_the_other_bytes_of_the_settings(form, installed):
+def test_install_keeps_the_other_bytes_of_the_settings(form, installed, monkeypatch):
+    monkeypatch.setattr(install.systemd, "interpreter", list)  # wherever this Python lies
     installed.write_bytes(form("port = 1\nid = 'a'  # kept\n"))
     plan = install.RunInstall(
         Settings("a", 1, installed.parent), installed, {"port": 2, "learner": True}, None, True
