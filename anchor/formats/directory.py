@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.conventions.text import printable
 from anchor.formats.text import Findings, ImportFormatError, binary_line
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
-from anchor.system.file_status import is_dir, is_file
+from anchor.system.file_status import glob, is_dir, is_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -76,7 +76,7 @@ def _directory(
         return _entries(walk, name, _volume_entries(directory, version), ancestors, found)
 
     data = directory / _DATA
-    is_copy = is_dir(data) and any(directory.glob("..[0-9]*_*"))  # as by cp -rL
+    is_copy = is_dir(data) and any(glob(directory, "..[0-9]*_*"))  # as by cp -rL
     if (data.is_symlink() or is_copy) and _real(data).parent == directory:
         return _one_version(data, read, findings)
     return _entries(walk, name, directory.iterdir(), ancestors, findings)

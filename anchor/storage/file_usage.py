@@ -22,12 +22,15 @@ class FileUsage(NamedTuple):
 
 
 def measure_files(directory: Path) -> FileUsage:
-    """Measure a directory whose files may come and go meanwhile. Blocking: a few µs per file."""
+    """Measure a directory whose files may come and go meanwhile.
+
+    Blocking: a few µs per file. Raises OSError.
+    """
     seen: set[int] = set()
 
     def unseen_bytes(root: Path) -> int:
         size_bytes = 0
-        for parent, _, names in os.walk(root):
+        for parent, _, names in os.walk(root, onerror=_raise_unless_foreign):
             for name in names:
                 with suppress(OSError):
                     status = Path(parent, name).lstat()
@@ -39,3 +42,9 @@ def measure_files(directory: Path) -> FileUsage:
     return FileUsage(
         *(unseen_bytes(directory / part) for part in (STATE, RAFT_DATABASE, SNAPSHOTS, ""))
     )
+
+
+def _raise_unless_foreign(error: OSError) -> None:
+    """Ignore a directory that is gone, or that is not the node's, such as ``lost+found``."""
+    if not isinstance(error, FileNotFoundError | PermissionError):
+        raise error

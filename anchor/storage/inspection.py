@@ -28,7 +28,7 @@ from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.rocksdb_files.framing import check_checksums
 from anchor.storage.rocksdb_files.manifest import current_manifest, replayed_files
 from anchor.storage.rocksdb_files.write_ahead_logs import check_write_ahead_logs
-from anchor.system.file_status import exists
+from anchor.system.file_status import exists, glob, rglob
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -53,7 +53,7 @@ def inspect_raft_database(
         identity = read_identity(database)
         _check_identity(path, identity, node_id)
         if original is not None and original != path:
-            for log in original.glob("*.log"):
+            for log in glob(original, "*.log"):
                 synced = max([synced, *database.receipts_in(log)])
         for family, actual, expected in zip(synced._fields, database.counts, synced, strict=True):
             if actual < expected:
@@ -83,7 +83,7 @@ def live_identity(path: Path) -> Identity | None:
     try:
         with tempfile.TemporaryDirectory() as links:
             for pattern in ("CURRENT", "MANIFEST-*", "*.sst", "*.log"):
-                for file in path.absolute().glob(pattern):
+                for file in glob(path.absolute(), pattern):
                     Path(links, file.name).symlink_to(file)
             with closing(RaftDatabase(Path(links), read_only=True)) as database:
                 return read_identity(database)
@@ -123,7 +123,7 @@ def is_empty(path: Path) -> bool:
     if not exists(path / "CURRENT") or not rocks.has_raft_families(path):
         return not any(
             file.suffix == ".sst" or (file.suffix == ".log" and file.stat().st_size > 0)
-            for file in path.rglob("*")
+            for file in rglob(path, "*")
         )
     with closing(RaftDatabase(path, read_only=True)) as database:
         return database.last_entry_index() is None and database.get(stable.HARD_STATE) is None

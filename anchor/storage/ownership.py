@@ -33,7 +33,7 @@ def make_private(directory: Path, children: Iterable[str]) -> str | None:
     """
     _restrict(directory)
     for path in (directory / child for child in children):
-        for entry in (path, *path.rglob("*")):
+        for entry in (path, *path.rglob("*")):  # best effort, as is each change
             if not entry.is_symlink():
                 _restrict(entry)
     status = directory.stat()

@@ -41,7 +41,7 @@ from anchor.storage.snapshot_manifest import (
 )
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
-from anchor.system.file_status import exists
+from anchor.system.file_status import exists, glob
 from anchor.system.fsync import sync, sync_directory, sync_file
 
 if TYPE_CHECKING:
@@ -273,7 +273,7 @@ class SnapshotStore:
 
     def directories(self) -> set[Path]:
         """Return the directories of all snapshots, including those that are being deleted."""
-        return {*self._paths(), *self.path.glob(f"{_REMOVING}*")}
+        return {*self._paths(), *glob(self.path, f"{_REMOVING}*")}
 
     def pinned_bytes(self, state: Path) -> int:
         """Return the size of the tables that only unheld snapshots link, and not ``state``.
@@ -301,7 +301,7 @@ class SnapshotStore:
         for path in (
             self.path / _CREATING,
             self.path / _RECEIVING,
-            *self.path.glob(f"{_REMOVING}*"),
+            *glob(self.path, f"{_REMOVING}*"),
         ):
             shutil.rmtree(path, ignore_errors=True)
 
@@ -355,7 +355,7 @@ def _read_metadata(path: Path) -> SnapshotMetadata:
         metadata = metadata_of(state)
     finally:
         state.close()
-    for info_log in path.glob("LOG*"):
+    for info_log in glob(path, "LOG*"):
         info_log.unlink()
     return metadata
 

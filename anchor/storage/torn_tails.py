@@ -45,7 +45,7 @@ from anchor.storage.rocksdb_files import DATA_SUFFIXES
 from anchor.storage.rocksdb_files.tails import Tail, find_tails
 from anchor.storage.state.database import RocksState
 from anchor.system.failpoints import point
-from anchor.system.file_status import is_dir
+from anchor.system.file_status import glob, is_dir
 from anchor.system.fsync import sync_file
 
 if TYPE_CHECKING:
@@ -138,7 +138,7 @@ def _make_trial_copy(database: Path, trial: Path, tails: list[Tail]) -> None:
 
 
 def _any_state_is_torn(states: Path) -> bool:
-    for generation in states.glob("*"):
+    for generation in glob(states, "*"):
         with suppress(CorruptionError):  # An interrupted installation leaves an incomplete one.
             if is_dir(generation) and find_tails(generation):
                 return True

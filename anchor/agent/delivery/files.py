@@ -192,7 +192,7 @@ class Destination:
     def remove_temporary_files(self, directory: Path) -> None:
         """Remove what a killed writer of this destination has left in a directory."""
         pattern = re.compile(rf"{re.escape(OWN_PREFIX)}\d+-\d+\.{re.escape(self.path.name)}")
-        for path in directory.glob(f"{OWN_PREFIX}*"):
+        for path in directory.glob(f"{OWN_PREFIX}*"):  # best effort: it may be write-only
             if pattern.fullmatch(path.name):
                 _remove(path)
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.backup.locations.interface import CHUNK_BYTES, LocationError, Problem, StoredObject
 from anchor.system import mounts, shared_directory
-from anchor.system.file_status import exists, is_dir
+from anchor.system.file_status import exists, glob, is_dir
 from anchor.system.fsync import sync, sync_directory
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ class DirectoryLocation:
     def _remove_directory(self, name: str) -> None:
         """Remove a subdirectory's abandoned files, and then the subdirectory if it is empty."""
         if name:
-            for partial in (self.path / name).glob(".*.part"):
+            for partial in glob(self.path / name, ".*.part"):
                 if partial.stat().st_mtime < time.time() - ABANDONED_SECONDS:
                     partial.unlink()
             (self.path / name).rmdir()

@@ -131,7 +131,7 @@ def _locked(directory: Path) -> Iterator[bool]:
 
 
 def _remove_abandoned(parent: Path) -> None:
-    for directory in parent.glob(f"{PREFIX}*"):
+    for directory in parent.glob(f"{PREFIX}*"):  # best effort: it may be write-only
         with suppress(OSError):
             # Its owner creates the database only after locking it.
             if directory.lstat().st_uid == os.getuid() and exists(directory / _STATE):

@@ -39,6 +39,7 @@ from anchor.storage.errors import StorageError
 from anchor.storage.log.stable import Identity
 from anchor.storage.state.database import RocksState
 from anchor.system import child_server, gc_tuning, supervisor
+from anchor.system.file_status import glob
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -136,7 +137,7 @@ def _opened_backup(task: Task) -> Iterator[Backup]:
             yield backup
     finally:
         state.close()
-        for info_log in path.glob("LOG*"):  # RocksDB's info logs
+        for info_log in glob(path, "LOG*"):  # RocksDB's info logs
             info_log.unlink(missing_ok=True)
 
 

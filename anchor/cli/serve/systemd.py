@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from anchor.cli.terminal.errors import StartError, describe_file_error
 from anchor.conventions.files import KEEP_BYTES, read_text
 from anchor.system import accounts
-from anchor.system.file_status import is_dir
+from anchor.system.file_status import glob, is_dir, rglob
 from anchor.system.interpreter import is_standalone
 
 if TYPE_CHECKING:
@@ -168,7 +168,7 @@ def may_hold_port(port: int) -> bool:
         return current not in STOPPED
     uid = Path("/proc", _property("MainPID")).stat().st_uid
     listener = rf":{port:04X} \S+ 0A \S+ \S+ \S+ +{uid} "  # proc_net(5); 0A is LISTEN
-    return any(re.search(listener, table.read_text()) for table in Path("/proc/net").glob("tcp*"))
+    return any(re.search(listener, table.read_text()) for table in glob(Path("/proc/net"), "tcp*"))
 
 
 def unpack(program: Path) -> None:
@@ -241,4 +241,4 @@ def is_hidden(path: Path) -> bool:
 
 def tree_without_links(directory: Path) -> list[Path]:
     """Return a directory and its contents. Links are omitted, because they could lead anywhere."""
-    return [directory, *(path for path in directory.rglob("*") if not path.is_symlink())]
+    return [directory, *(path for path in rglob(directory, "*") if not path.is_symlink())]

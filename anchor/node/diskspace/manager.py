@@ -16,6 +16,7 @@ from gevent.lock import BoundedSemaphore
 from anchor.node.diskspace.compactor import StateCompactor
 from anchor.node.diskspace.history_trim import HistoryTrimmer
 from anchor.node.diskspace.monitor import DirectorySize, DiskSpaceMonitor
+from anchor.node.diskspace.periodic import PeriodicChecks
 from anchor.node.diskspace.quota import QuotaThrottle, QuotaUsage, rough_data_bytes
 from anchor.node.diskspace.quota_reserve import QuotaReserve
 from anchor.node.diskspace.reclaim import SpaceReclaimer
@@ -68,6 +69,7 @@ class DiskSpaceManager:
         self.space.is_compacting = lambda: self._compactor.is_running
         if usage:
             writes.round_bytes = QuotaThrottle(self.space, usage, deps.directory, deps.raft, writes)
+        self._checks = PeriodicChecks(deps.directory.path, deps.events)
         self._machine = machine
         self._raft = deps.raft
         self._writes = writes
@@ -91,6 +93,12 @@ class DiskSpaceManager:
 
         Non-blocking; call periodically.
         """
+        self._checks.run(self._poll)
+
+    def _start(self, task: Callable[[], None]) -> None:
+        self._spawn(partial(self._checks.run, task))
+
+    def _poll(self) -> None:
         space, raft = self.space, self._raft
         space.poll()
         raft.set_free_space(space.level)
@@ -101,20 +109,20 @@ class DiskSpaceManager:
             self._spawn(self._transfer_leadership)
         if space.needs_cleanup and not self._is_cleaning_up:
             self._is_cleaning_up = True
-            self._spawn(self._clean_up)
+            self._start(self._clean_up)
         if space.accepts_deletions and self._log_guard.is_due():  # a flush needs the same space
-            self._spawn(self._log_guard.repair)
+            self._start(self._log_guard.repair)
         if self.history_trimmer.is_due():
             self._spawn(self.history_trimmer.check_majority)
         applied_index = self._machine.applied_index
         if self._directory_size.is_due(applied_index):
             self._spawn(self._directory_size.measure)
         if self._compactor.is_due(applied_index):
-            self._spawn(lambda: self._compactor.free_space(applied_index))
+            self._start(lambda: self._compactor.free_space(applied_index))
         elif self._compactor.is_history_due():
-            self._spawn(self._compactor.compact_history_range)
+            self._start(self._compactor.compact_history_range)
         elif self.reclaimer.is_due():
-            self._spawn(self.reclaimer.check)
+            self._start(self.reclaimer.check)
 
     def defragment(self) -> None:
         """Reclaim all dead space now, and wait for that. Raises a NodeError.

@@ -435,6 +435,10 @@ class DirectorySize:
         self._space.directory_bytes, seconds = gevent.get_hub().threadpool.apply(self._measure)
         self._interval = seconds / _MAX_TIME_SHARE
 
-    def _measure(self) -> tuple[int, float]:
+    def _measure(self) -> tuple[int | None, float]:
         started = time.thread_time()
-        return sum(measure_files(self._path)), time.thread_time() - started
+        try:
+            size_bytes = sum(measure_files(self._path))
+        except OSError:  # A later measurement tries again.
+            return self._space.directory_bytes, 0.0
+        return size_bytes, time.thread_time() - started

@@ -15,6 +15,7 @@ from anchor.storage.errors import CorruptionError
 from anchor.storage.log import stable
 from anchor.storage.log.raft_database import RaftBatch, RaftDatabase, pack_index
 from anchor.system.failpoints import point
+from anchor.system.file_status import glob
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -238,8 +239,11 @@ class RocksLog:
         return has_space and tables < self._rocks_sizes.log_postponed_tables
 
     def lacks_write_ahead_log(self) -> bool:
-        """Return whether the write-ahead log was deleted, which RocksDB does not notice."""
-        return not any(self._database.path.glob("*.log"))
+        """Return whether the write-ahead log was deleted, which RocksDB does not notice.
+
+        Raises OSError if the directory cannot be listed.
+        """
+        return not glob(self._database.path, "*.log")
 
     def flush(self) -> None:
         """Move any writes in memory into tables, which starts a new write-ahead log. Blocking."""
@@ -252,7 +256,7 @@ class RocksLog:
         """
         path = self._database.path
         replaced = rocks.live_tables(self._database.families()[0], path)
-        for file in path.glob("*.log"):
+        for file in glob(path, "*.log"):
             with suppress(FileNotFoundError):
                 if file.stat().st_size:  # A flush keeps an empty write-ahead log.
                     replaced.add(file)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.fsm.encoding.fast_path import read_varint
 from anchor.storage.errors import CorruptionError
 from anchor.storage.rocksdb_files.framing import records
-from anchor.system.file_status import is_dir, is_file
+from anchor.system.file_status import glob, is_dir, is_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -169,7 +169,7 @@ def live_logs(database: Path, manifest: Manifest | None) -> list[Path]:
     with ``data=writeback``, a deleted log can also return with the blocks of other files.
     """
     oldest = 0 if manifest is None else manifest.oldest_log
-    logs = (log for log in database.glob("*.log") if log.stem.isdecimal())
+    logs = (log for log in glob(database, "*.log") if log.stem.isdecimal())
     return sorted((log for log in logs if int(log.stem) >= oldest), key=lambda log: int(log.stem))
 
 

@@ -27,6 +27,7 @@ from anchor.storage.rocksdb_files.framing import check_checksums
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.state import blobs
 from anchor.storage.state.database import RocksState
+from anchor.system.file_status import glob
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -48,7 +49,7 @@ def verify_in_steps(database: Path) -> Iterator[Path]:
     """
     try:
         check_checksums(current_manifest(database))
-        for table in sorted(database.glob("*.sst")):
+        for table in sorted(glob(database, "*.sst")):
             _verify_table(table)
             yield table
         with closing(RocksState(database, read_only=True)) as state:
