@@ -26,7 +26,7 @@ from anchor.security.certificates import (
 from anchor.security.names import escape_name
 from anchor.security.private_files import Contents, create_directory, replace_files
 from anchor.security.users import hash_token, new_token
-from anchor.system.file_status import exists, is_dir
+from anchor.system.file_status import exists, glob, is_dir
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -177,7 +177,7 @@ def replace_administrator(directory: Path) -> list[Path]:
     ``directory`` may itself be a node's directory, so that an operator with access to the machine
     can recover. It may also be a new directory, for nodes whose certificates are elsewhere.
     """
-    subdirectories = [old.parent for old in sorted(directory.glob(f"*/{names.ADMIN_HASH_FILE}"))]
+    subdirectories = sorted(d for d in glob(directory, "*") if exists(d / names.ADMIN_HASH_FILE))
     new_files = _new_admin_files()
     if not exists(directory):
         create_directory(directory, _GITIGNORE | new_files)

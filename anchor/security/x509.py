@@ -59,7 +59,7 @@ def _system_file_with_issuer(der: bytes) -> Path | None:
     """Return the first of the system's files of trusted CAs that has a certificate's issuer."""
     paths = ssl.get_default_verify_paths()
     bundle = [Path(paths.cafile)] if paths.cafile else []
-    hashed = sorted(Path(paths.capath).glob("*.[0-9]")) if paths.capath else []  # best effort
+    hashed = sorted(Path(paths.capath).glob("*.[0-9]")) if paths.capath else []
     for file in (*bundle, *hashed):
         with suppress(*_UNUSABLE_FILE):
             if any(_is_issuer(each, der) for each in _certificates_in(file)):
