@@ -20,7 +20,7 @@ from anchor.cli.planned_writes.dialog import show_origin
 from anchor.cli.remote.history import note_restriction
 from anchor.cli.remote.shell_commands import arguments_for, with_program
 from anchor.cli.terminal.errors import fail, print_note
-from anchor.cli.terminal.output import ERROR, OK, table, write, write_json
+from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, table, write, write_json
 from anchor.client import ClientError, Compacted
 from anchor.client.clock import clock
 from anchor.client.core.backoff import retry
@@ -59,6 +59,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
         return _list_rollouts(client, plan)
     name = plan.operands[0]
     if "--retry" in plan.switches:
+        if "wait" not in plan.options and not client.keys(root_of(name), limit=1).entries:
+            return fail(f"rollout {name}", _no_hosts(client, name), NOT_FOUND)
         count = delete_failures(client, root_of(name))
         print_note(f"cleared {counted(count, 'failure')}" if count else "no attempt has failed")
     survey, min_hosts = Survey(client, root_of(name)), plan.options.get("min-hosts", 1)

@@ -70,7 +70,6 @@ def encrypt(plan: RunSubcommand) -> int:
 def decrypt(plan: RunSubcommand) -> int:
     """Print the plain text of the one encrypted value in standard input, or all of ``--file``."""
     os.environ.update(plan.variables)
-    SecretOutput().protect()
     if "file" in plan.options:
         return _decrypt_file(plan, plan.options["file"])
     try:
@@ -84,6 +83,7 @@ def decrypt(plan: RunSubcommand) -> int:
         return fail("decrypt", describe_file_error(error), ERROR)
     except ValueError as error:
         return fail("decrypt", str(error), ERROR)
+    SecretOutput().protect()
     write(plain + b"\n" if sys.stdout.isatty() else plain)
     return OK
 
@@ -109,6 +109,7 @@ def _decrypt_file(plan: RunSubcommand, path: Path) -> int:
     if is_wide(content) and ENCRYPTED_PREFIX not in content:  # Git cannot compare UTF-16.
         with suppress(OSError):
             content = decode(content).encode()
+    SecretOutput().protect()
     try:
         content = replace_values(content, convert)
     except ValueError as error:
