@@ -57,6 +57,7 @@ def test_ci_compares_programs_with_the_last_release(in_ci):
         "test_routes_and_subcommands_respond_as_released",
         "test_etcd_requests_get_the_released_responses",
         "test_rolling_upgrade_and_downgrade_under_load",
+        "test_members_change_during_an_upgrade_and_a_downgrade",
         "test_a_schedule_that_both_versions_share_runs_no_time_twice",
     ):
         assert in_ci[test] == [RELEASED[-1]]
