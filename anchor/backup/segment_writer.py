@@ -48,7 +48,7 @@ class ArchiveWriter:
     ) -> None:
         self._location = location
         self.timeline = timeline
-        self._recipients = recipients
+        self.recipients = recipients
         self._clock = clock
         self._compress_at = clock()  # when the bytes compressed so far are within the rate again
         self._checksums: dict[SegmentName, str] = {}  # of encrypted segments, until they are stored
@@ -74,14 +74,14 @@ class ArchiveWriter:
                 end_revision=end_revision if is_last else start_revision,
                 earliest_ms=to_ms(run.earliest_us),
                 latest_ms=to_ms(run.latest_us),
-                is_encrypted=bool(self._recipients),
+                is_encrypted=bool(self.recipients),
                 is_exact=is_last and bool(digest),
             )
             segment = Segment(
                 name, cluster_of(self.timeline), digest if is_last else b"", run.entries
             )
             content = encode_segment(segment, compress=self._may_compress(run.entries))
-            stored = b"".join(age.encrypt([content], self._recipients))
+            stored = b"".join(age.encrypt([content], self.recipients))
             if name.is_encrypted:
                 self._store_encrypted(name, stored)
             else:

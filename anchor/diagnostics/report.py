@@ -178,7 +178,7 @@ class Reporter:
             "failures": failures,
             "directory_errno": scheduler.directory_errno,
             "newest": None if newest is None else newest.name,
-            "recipients": scheduler.options.fingerprint,
+            "recipients": scheduler.encryption.fingerprint,
             "keys": str(scheduler.keys),
             "choice_problem": scheduler.choice_check.problem,
         }

@@ -60,6 +60,7 @@ SNAPSHOTS = "snapshots"
 APPLIED_FILE = "applied"  # see anchor.storage.applied_mark
 WITNESS_FILE = "witness-seen"  # see anchor.node.witness.memory
 BACKUP_LOCATION_FILE = "backup-location"  # see anchor.backup.scheduled.location_memory
+BACKUP_RECIPIENTS_FILE = "backup-recipients"  # see anchor.backup.scheduled.encryption
 RESTORE_CHECK_DIRECTORY = "restore-check"  # see anchor.backup.continuous.restore_check
 
 _OWN_FILES = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HOLDER_FILE}

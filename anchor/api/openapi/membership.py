@@ -102,7 +102,8 @@ PATHS = {
     "/backup/confirm": {
         "post": operation(
             "confirmBackupLocation",
-            "Accept, on all members, that the backup location no longer has the earlier backups.",
+            "Accept, on all members, that the backup location no longer has the earlier backups, "
+            "or that a restored cluster stops encrypting them.",
             {
                 200: response(
                     "The members that had found the location changed.",

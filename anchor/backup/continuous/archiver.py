@@ -68,6 +68,7 @@ class Archiver:
         self._host = host
         self._is_remote = isinstance(host.backups.location, str)
         self._backups = backups
+        self._encryption = backups.encryption
         self._peers = peers
         self._clock = clock
         directory = host.directory
@@ -142,7 +143,8 @@ class Archiver:
         if not self._can_archive:
             return "protocol 5 or later, which the first upgraded leader enables"
         if self.timeline.surveyed_at == -math.inf:
-            return "a response from the location"
+            source = "the location" if self._encryption.is_decided else "the other members"
+            return f"a response from {source}"
         if self._backups.location_memory.is_paused:
             return "the earlier backups to return to the location, or for 'backup confirm'"
         if not self.timeline.id or self.timeline.is_ahead:
@@ -206,7 +208,7 @@ class Archiver:
             self._resume_at = -math.inf
             while self.head.log_index < self._final_index and self.step():
                 pass
-            if self.timeline.has_uploaded and self._host.backups.recipients:
+            if self.timeline.has_uploaded and self._encryption.recipients:
                 with self._busy, suppress(WorkerError):
                     self._write_marker()  # with the last checksums
         finally:
@@ -268,7 +270,7 @@ class Archiver:
         return overdue_seconds >= (0.0 if timeline.owns_marker else self._turns.delay_seconds)
 
     def _has_other_recipients(self) -> bool:
-        return (self.marker.recipients if self.marker else "") != self._host.backups.fingerprint
+        return (self.marker.recipients if self.marker else "") != self._encryption.fingerprint
 
     def _is_waiting(self) -> bool:
         return self._incomplete_since is not None or not self.timeline.is_verified
@@ -297,7 +299,8 @@ class Archiver:
 
     def step(self) -> bool:
         """Look at the archive and write to it, if that is due; return whether more may be."""
-        if not self._can_archive or self._clock() < self._resume_at or not self._is_step_due():
+        may_archive = self._can_archive and self._encryption.is_decided
+        if not may_archive or self._clock() < self._resume_at or not self._is_step_due():
             return False
         try:
             with self._busy:
@@ -377,14 +380,17 @@ class Archiver:
         cut = self._backlog.cut(self.head, self._uploader.segment_bytes)
         if cut is None or not timeline.is_verified:
             return False
-        is_self_evident = timeline.owns_marker and is_dated(directory.log, cut.head.log_index)
+        is_marked = timeline.owns_marker and not self._has_other_recipients()
+        is_self_evident = is_marked and is_dated(directory.log, cut.head.log_index)
         # Any write postpones the next renewal, so an idle cluster makes this write a renewal.
         is_idle = self._change_age_seconds < 0 and not self._finishing.is_set()
         if not (is_self_evident or (is_idle and self._renew_marker()) or self._write_marker()):
             return False
+        if self._has_other_recipients():  # they changed while the marker was written
+            return False
         reserve_bytes = 2 * directory.reserve_bytes()
         self.uploaded_bytes += self._uploader.write_entries(
-            timeline.id, self.head, cut, reserve_bytes
+            timeline.id, self.head, cut, reserve_bytes, self._encryption.recipients
         )
         timeline.advance(cut.head)
         return True
@@ -414,7 +420,7 @@ class Archiver:
         result = self.restore_check.result
         if self._has_other_recipients():  # an upload for the earlier ones may still be under way
             index = self._backlog.sample().log_index
-            fields |= {"recipients": self._host.backups.fingerprint, "recipients_index": index}
+            fields |= {"recipients": self._encryption.fingerprint, "recipients_index": index}
         is_written = self.timeline.write_marker(**fields, **result)
         if is_written and result:
             self.restore_check.result = {}

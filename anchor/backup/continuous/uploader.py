@@ -26,7 +26,7 @@ class Uploader:
     """Accesses the location. Methods block the calling greenlet, and raise WorkerError."""
 
     def __init__(self, options: BackupOptions, data_directory: Path) -> None:
-        settings = str(options.location), options.recipients, str(data_directory)
+        settings = str(options.location), str(data_directory)
         self._worker = Worker("upload", Path(__file__).with_name("worker.py"), settings)
         self.segment_bytes = SEGMENT_BYTES  # lower while the link is too slow for the timeout
 
@@ -59,7 +59,9 @@ class Uploader:
         """Store the marker and the new checksums; return False if a first one is not the first."""
         return bool(self._call("write_marker", (timeline, is_first), [marker.encode()]))
 
-    def write_entries(self, timeline: str, after: Head, cut: Cut, reserve_bytes: int) -> int:
+    def write_entries(
+        self, timeline: str, after: Head, cut: Cut, reserve_bytes: int, recipients: Sequence[str]
+    ) -> int:
         """Store the entries that follow ``after``; return the stored size.
 
         ``reserve_bytes`` stay free on the file system of the data directory.
@@ -67,7 +69,7 @@ class Uploader:
         revisions = after.revision, cut.head.revision
         arguments = timeline, after.log_index + 1, revisions, cut.digest.hex(), reserve_bytes
         try:
-            size_bytes: int = self._call("write_entries", arguments, cut.chunks)
+            size_bytes: int = self._call("write_entries", (*arguments, recipients), cut.chunks)
         except WorkerError:
             self.segment_bytes = max(MIN_SEGMENT_BYTES, self.segment_bytes // 4)
             raise

@@ -28,10 +28,10 @@ from anchor.system import child_server
 class Service:
     """The requests that :class:`~anchor.backup.continuous.uploader.Uploader` documents."""
 
-    def __init__(self, location: Location, recipients: list[str], data_directory: str) -> None:
+    def __init__(self, location: Location, data_directory: str) -> None:
         self._location = location
         self._data_directory = Path(data_directory)
-        self._writer = cache(partial(ArchiveWriter, location, recipients=recipients))
+        self._writer = cache(partial(ArchiveWriter, location))
         # Where objects cannot be overwritten: each stored marker, and its replacement.
         self._unwritten: dict[Marker | None, Marker | None] = {}
 
@@ -78,15 +78,16 @@ class Service:
         revisions: list[int],
         digest: str,
         reserve_bytes: int,
+        recipients: list[str],
         content: bytes,
     ) -> int:
         if self._lacks_space(reserve_bytes + len(content)):
             reason = "not enough free space on the disk that also holds the node's data"
             raise LocationError(Problem.FULL, str(self._location), reason)
         entries = list(unpack_entries(first_index, content))
-        return self._writer(timeline).write_entries(
-            entries, revisions[0], revisions[1], bytes.fromhex(digest)
-        )
+        writer = self._writer(timeline)
+        writer.recipients = recipients
+        return writer.write_entries(entries, revisions[0], revisions[1], bytes.fromhex(digest))
 
     def write_gap(self, timeline: str, last_index: int, content: bytes) -> None:
         self._writer(timeline).write_gap(last_index, GapRecord.decode(content))

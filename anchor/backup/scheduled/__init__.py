@@ -10,6 +10,6 @@ A low-priority process (``worker.py``) writes the backup from a snapshot (hard l
 a large data set nor a hung directory can therefore block the node or delay its shutdown.
 
 Start at ``scheduler.py``. ``assignment.py`` decides which node takes a backup, ``listing.py`` lists
-the existing ones, ``retention.py`` deletes the expired ones, and ``failures.py`` records what
-failed.
+the existing ones, ``retention.py`` deletes the expired ones, ``encryption.py`` chooses the
+recipients, and ``failures.py`` records what failed.
 """

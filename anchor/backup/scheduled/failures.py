@@ -18,9 +18,10 @@ _MESSAGES = {
     "command": "the backup succeeded, but the post-backup command failed: {reason}",
     "retention": "backups succeed, but old ones cannot be deleted from {location}: {reason}",
     "location": "{location} no longer has this cluster's earlier backups; {reason}",
+    "encryption": "backups stay encrypted, but this node lacks --backup-recipient, so {reason}",
 }
 STEPS = tuple(_MESSAGES)
-"""What can fail: the listing, the backup, its command, retention, and recognizing the location."""
+"""What can fail. ``folder`` is the listing, and ``location`` is recognizing the location."""
 
 
 class BackupFailures:

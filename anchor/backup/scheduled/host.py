@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, Protocol
 
-from anchor.backup.locations import age
-
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
     from anchor.raft import Raft
@@ -26,7 +24,7 @@ class BackupOptions:
     keep: int = 28
     command: tuple[str, ...] = ()
     continuous: bool = False
-    recipients: tuple[str, ...] = ()  # age public keys
+    recipients: tuple[str, ...] = ()  # the flag's age public keys; see ``encryption.py``
     verify_interval_seconds: float = 0.0  # of the restore check; 0 turns it off
 
     @property
@@ -34,11 +32,6 @@ class BackupOptions:
         """The location, whatever the working directory is."""
         location = self.location
         return location if isinstance(location, str) else str(Path(location or "").absolute())
-
-    @property
-    def fingerprint(self) -> str:
-        """Identifies the set of recipients; "" without encryption."""
-        return age.fingerprint(self.recipients)
 
     @property
     def description(self) -> str:

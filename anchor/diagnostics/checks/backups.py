@@ -17,6 +17,10 @@ GRACE_SECONDS = 600.0  # the time that a backup may take, and a standby's wait b
 CHECK_GRACE_SECONDS = 3600.0  # the time that a restore check may take
 MAX_KEPT = 100_000
 MAX_ARCHIVE_LAG_SECONDS = 60.0  # as in the alert rules
+_REPAIRING_FLAGS = {
+    "command": ("backup-then", "BACKUP_THEN", "a command that works"),
+    "encryption": ("backup-recipient", "BACKUP_RECIPIENT", "the public key of the backups"),
+}
 
 
 def check_backups(cluster: Cluster) -> list[Finding]:
@@ -105,9 +109,10 @@ def _check_keys(cluster: Cluster, backups: dict[str, Any]) -> list[Finding]:
 
 def _repair(cluster: Cluster, member_id: str, step: str) -> Fix:
     deployment = deployment_of(cluster, member_id)
-    if step == "command":
-        advice = f"Set BACKUP_THEN to a command that works. {deployment.restart_advice}"
-        return Fix(advice, deployment.restart({"backup-then": Variable("BACKUP_THEN")}))
+    if step in _REPAIRING_FLAGS:
+        flag, variable, value = _REPAIRING_FLAGS[step]
+        advice = f"Set {variable} to {value}. {deployment.restart_advice}"
+        return Fix(advice, deployment.restart({flag: Variable(variable)}))
     if step == "location":
         advice = "Mount the storage, or bring the backups back. Only if they are gone for good, run"
         return Fix(advice, client_command(cluster, "backup", "confirm"))

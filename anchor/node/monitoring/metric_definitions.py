@@ -188,7 +188,7 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         _gauge("backup_interval_seconds", "The configured interval between backups."),
         _gauge(
             "backup_failing",
-            "1 if the step (folder, backup, command, retention or location) is failing.",
+            "1 if the step (folder, backup, command, retention, location or encryption) fails.",
             "step",
         ),
         _gauge(

@@ -10,7 +10,7 @@ from anchor.backup.continuous import worker
 from anchor.backup.continuous.archiver import Archiver
 from anchor.backup.continuous.timeline import Peers
 from anchor.backup.continuous.uploader import Uploader
-from anchor.backup.locations import LocationError, Problem
+from anchor.backup.locations import LocationError, Problem, age
 from anchor.backup.locations.backups import Position, backup_name
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.scheduled.failures import BackupFailures
@@ -80,7 +80,7 @@ class DirectUploader(Uploader):
 
     def __init__(self, options, storage):
         super().__init__(options, storage.path)
-        self._service = worker.Service(storage, options.recipients, str(storage.path))
+        self._service = worker.Service(storage, str(storage.path))
 
     def _call(self, method, arguments, content=None):
         arguments = json.loads(json.dumps(arguments)) + ([b"".join(content)] if content else [])
@@ -88,6 +88,17 @@ class DirectUploader(Uploader):
             return getattr(self._service, method)(*arguments)
         except LocationError as error:
             raise WorkerError(error.reason, is_denied=error.problem is Problem.DENIED) from None
+
+
+class FixedEncryption:
+    """The recipients of a node that need not ask the other members."""
+
+    def __init__(self, recipients=()):
+        self.recipients, self.is_decided = recipients, True
+
+    @property
+    def fingerprint(self):
+        return age.fingerprint(self.recipients)
 
 
 class Member:
@@ -126,8 +137,12 @@ class Member:
         clock, self._required_index = self.cluster.clock, 0
         self.failures = BackupFailures(self.events, options.description)
         self.memory = LocationMemory(self.directory, options.address, self.failures, clock)
+        self.encryption = FixedEncryption()
         backups = SimpleNamespace(
-            require_backup=self._require_backup, location_memory=self.memory, take_soon=None
+            encryption=self.encryption,
+            require_backup=self._require_backup,
+            location_memory=self.memory,
+            take_soon=None,
         )
         peers = Peers(self.raft.id, self._is_caught_up, self._is_caught_up, self.cluster.report_of)
         self.uploader = DirectUploader(options, self.storage)

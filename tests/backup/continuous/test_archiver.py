@@ -3,8 +3,34 @@
 import pytest
 
 from anchor.backup.continuous import backlog
+from anchor.client.encryption import new_key_pair
 from anchor.fsm import OpenSession, SetAccess, encode_batch, encode_command
 from tests.backup.continuous.harness import Cluster
+
+
+def test_uploads_wait_for_the_recipients_and_the_marker_precedes_a_change(one):
+    (node,) = one.members
+    node.encryption.is_decided = False
+    before = len(node.uploads)
+    one.run(5, writes=True)
+    assert len(node.uploads) == before
+
+    node.encryption.is_decided = True
+    write_marker = node.uploader.write_marker
+
+    def write_and_change(*arguments, **options):
+        node.encryption.recipients += (new_key_pair()[1],)
+        return write_marker(*arguments, **options)
+
+    node.uploader.write_marker = write_and_change
+    node.archiver.timeline.owns_marker = False
+    node.archiver.step()
+    assert len(node.uploads) == before
+    node.uploader.write_marker = write_marker
+    one.run(5)
+    assert [name.rpartition(".")[2] for name in node.uploads[before:]] == ["age"]
+    marker = node.archiver.marker
+    assert (marker.recipients, marker.recipients_index) == (node.encryption.fingerprint, one.index)
 
 
 def test_archive_waits_for_protocol_5_and_then_for_a_backup(tmp_path):

@@ -29,7 +29,8 @@ SUBCOMMANDS = {
     "backup confirm": Subcommand(
         confirm, (0, 0),
         "A node warns when its --backup-to location no longer has the earlier backups, and pauses "
-        "its backups if that looks like a missing mount. This ends both, on all running members.",
+        "its backups if that looks like a missing mount. This ends both, on all running members. "
+        "It also lets a restored cluster without --backup-recipient stop encrypting its backups.",
         examples=("anchor.pyz backup confirm",), page="reference-backups",
     ),
 }  # fmt: skip

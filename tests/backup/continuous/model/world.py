@@ -40,7 +40,7 @@ from anchor.fsm.replay import ReplayMachine
 from anchor.node.snapshots.snapshots import Thresholds
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.storage.log.stable import Identity
-from tests.backup.continuous.harness import DirectUploader
+from tests.backup.continuous.harness import DirectUploader, FixedEncryption
 from tests.support.fsm.random_log import START_SECONDS, backup_records
 from tests.support.fsm.stores import DictStore
 from tests.support.storage.memory_log import MemoryLog
@@ -139,6 +139,7 @@ class Process:
         self.options = options = BackupOptions(
             world.path, continuous=True, recipients=world.recipients
         )
+        self.encryption = FixedEncryption(world.recipients)
         events = SimpleNamespace(emit=lambda _kind, text, *_, **__: world.note(f"  {node}: {text}"))
         deps = SimpleNamespace(
             backups=options,
@@ -188,7 +189,7 @@ class Process:
             return None
         now = node.cluster.now
         newest = list_backups(node.mount.path, archiver.timeline_id, node.id, now).newest(now)
-        return newest and needed_keys(self.options.fingerprint, newest, archiver.marker)
+        return newest and needed_keys(self.encryption.fingerprint, newest, archiver.marker)
 
     def _prepare_backup(self):
         cluster = self._node.cluster
@@ -208,7 +209,7 @@ class Process:
             position = position if node.cluster.is_continuous else None
             started_at, recipients = datetime.fromtimestamp(now, UTC), self.options.recipients
             name = backup_name(timeline, node.id, started_at, position, encrypted=bool(recipients))
-            record = recipients_name(name, self.options.fingerprint)
+            record = recipients_name(name, self.encryption.fingerprint)
             if recipients:
                 node.mount.replace(record, b"")
             header = backup_header(node.disk.store, node.disk.identity, "", "model")
