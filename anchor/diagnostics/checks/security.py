@@ -25,7 +25,9 @@ def check_tls(cluster: Cluster) -> list[Finding]:
     plain = [i for i in order if cluster.documents[i]["certificate"] is None]
     permissive = [i for i in order if cluster.documents[i]["is_permissive"]]
     if not (members := plain or permissive):
-        return passed("all ports require TLS")
+        # A member that is down may have missed the change. The check ``members`` reports it.
+        have_all_reported = cluster.members.keys() <= cluster.documents.keys()
+        return passed("all ports require TLS") if have_all_reported else []
     is_local = all(is_loopback(cluster.documents[i]["host"]) for i in members)
     clients = "any user of the host" if is_local else "anyone on the network"
     message = f"{clients} can read and change all data without TLS, through {listed(members)}"

@@ -44,8 +44,6 @@ class RemovedNodes:
         self.change_records: ChangeRecords | None = None
         self._raft = deps.raft
         self._machine = deps.machine
-        self._version = -1
-        self._names: set[bytes] = set()  # of the records at that version
         self._removals = 0  # the number in progress on this node
 
     def is_barred(self, member_id: str) -> bool:
@@ -113,10 +111,7 @@ class RemovedNodes:
         return True
 
     def _has_record(self, member_id: str) -> bool:
-        if self._version != self._machine.access_version:
-            self._version, records = self._machine.access_version, self._machine.access()
-            self._names = {name for name in records if name.startswith(REMOVED_NODE)}
-        return _record_name(member_id) in self._names
+        return _record_name(member_id) in self._machine.access()
 
 
 def _records(member_ids: Iterable[str]) -> dict[bytes, bytes]:

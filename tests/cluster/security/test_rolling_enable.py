@@ -115,6 +115,9 @@ def test_a_member_that_is_down_during_the_last_step_opens_no_node(tmp_path: Path
         eventually("it serves", lambda: all(each.status() for each in running))
         cluster.leader()
         assert [anonymous_read(node) for node in running] == [401, 401]
+        findings = json.loads(running[0].request("GET", "/doctor")[2])["findings"]
+        results = {each["check"]: each["result"] for each in findings}
+        assert (results["members"], results.get("tls")) == ("warn", None)
 
 
 def anonymous_read(node: NodeProcess) -> int:

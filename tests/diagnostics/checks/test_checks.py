@@ -213,6 +213,12 @@ def test_a_member_of_another_version_may_lack_only_an_added_setting(monkeypatch)
     assert {name for name, _ in problems(changes)} == {"settings"}
 
 
+@pytest.mark.parametrize("error", ["unreachable", "failed"])
+def test_tls_does_not_pass_while_the_mode_of_a_member_is_unknown(error):
+    assert CHECKS["tls"](Cluster("node1", reports_with({})))[0].result is Result.PASS
+    assert CHECKS["tls"](Cluster("node1", reports_with({"node2": error}))) == []
+
+
 def test_a_late_report_is_no_clock_skew():
     reports = reports_with({"node2.received_at": 1003.0, "node2.responded_at": 1003.0})
     reports[1] = reports[1]._replace(round_trip_seconds=3.2)

@@ -192,8 +192,8 @@ SUBCOMMANDS = {
     "member remove": Subcommand(
         remove, (1, 1),
         "Fails if too few of the remaining voters are reachable. Removing a node that is no "
-        "longer a member is not an error. The node's certificate stays valid until you rotate the "
-        "CA.",
+        "longer a member is not an error. With TLS, that ID then needs 'member add' to join, "
+        "unless the nodes share a certificate.",
         examples=("anchor.pyz member remove node4",), page="membership",
         check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
     ),

@@ -25,4 +25,6 @@ def test_a_slow_cluster_with_tls_does_not_hide_the_warning(scheme, capfd):
     with SlowCluster(f"{scheme}://127.0.0.1:1") as client:
         assert remove(client, SimpleNamespace(operands=["n3"])) == 0
     assert client.removed == "n3"
-    assert ("the certificate of n3 stays valid" in capfd.readouterr().err) is (scheme == "https")
+    notes = capfd.readouterr().err
+    for note in ("n3 now needs 'member add'", "the certificate of n3 stays valid"):
+        assert (note in notes) is (scheme == "https")
