@@ -1,4 +1,4 @@
-"""A file of 2 GB, given by mistake wherever a file is named, in 512 MiB of address space."""
+"""A file of 512 MiB, given by mistake wherever a file is named, in as much address space."""
 
 import subprocess
 
@@ -15,6 +15,7 @@ from tests.support.security.pki import create_pki
 
 __all__ = ["ann", "client", "endpoint"]
 
+SIZE_BYTES = 512 << 20
 LARGE = "MiB; check that it is the right file"
 NODE = "--id=node1 --host=127.0.0.1 --port={port} --http-port={http_port}"
 CERT, KEY, CA = "{pki}/node.crt", "{pki}/node.key", "{pki}/ca.crt"
@@ -87,7 +88,7 @@ def test_the_tables_have_every_option_and_operand_that_names_a_file():
 )
 def test_a_huge_file_gets_a_clear_error(line, tmp_path, client, endpoint, ann):
     with (tmp_path / "huge").open("wb") as file:
-        file.truncate(2 << 30)
+        file.truncate(SIZE_BYTES)
     (tmp_path / "huge").chmod(0o600)
     client.put("app/a", "1")
     client.put("secret", encrypt(b"1", [ann.public]))
@@ -97,11 +98,11 @@ def test_a_huge_file_gets_a_clear_error(line, tmp_path, client, endpoint, ann):
         pki=pki, endpoint=endpoint, public=ann.public, port=port, http_port=http_port
     )
     done = subprocess.run(
-        ["sh", "-c", f'ulimit -v {512 << 10}; exec "$@" {words}', "sh", *COMMAND],
+        ["sh", "-c", f'ulimit -v {SIZE_BYTES >> 10}; exec "$@" {words}', "sh", *COMMAND],
         cwd=tmp_path, env=environment(ANCHOR_ENDPOINTS=endpoint), stdin=subprocess.DEVNULL,
         capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert (IN_CI | OTHERS)[line] in done.stderr
     assert "Traceback" not in done.stderr
     assert done.returncode > 0 or "--cache" in line  # A command also starts without its cache.
-    assert (tmp_path / "huge").stat().st_size == 2 << 30
+    assert (tmp_path / "huge").stat().st_size == SIZE_BYTES

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.files import OWN_PREFIX, PRIVATE, Destination, File, explained
 from anchor.agent.delivery.target import DeliveryError
+from anchor.conventions.files import check_size
 from anchor.system import fsync
 from anchor.system.file_status import exists, is_dir
 
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.agent.delivery.files import Content
+
+_MAX_SHRINK_BYTES = 64 << 20  # The old content is loaded, to compare it and to restore it.
 
 
 @dataclass(frozen=True)
@@ -84,7 +87,12 @@ class Journal:
         return os.path.isfile(self.destination.path)  # noqa: PTH113 - it never raises
 
     def is_confirmed(self, content: Content) -> bool:
-        """Return whether the destination has this content, and no step is left."""
+        """Return whether the destination has this content, and no step is left.
+
+        Raises OSError for a file that is too large to be the right one.
+        """
+        if isinstance(content, bytes) and exists(path := self.destination.path):
+            check_size(path.stat().st_size, len(content) + _MAX_SHRINK_BYTES, path)
         is_pending = self._state.is_installing or self._state.is_reload_owed
         return not is_pending and not self.destination.differences(self._files_for(content))
 

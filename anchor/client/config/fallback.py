@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import stat
 import sys
 import time
@@ -28,7 +29,7 @@ from anchor.client.errors import (
 )
 from anchor.client.history.reader import log_reader
 from anchor.client.http.responses import is_transient
-from anchor.conventions.files import MAX_WRITTEN_BYTES, check_size, read_bytes
+from anchor.conventions.files import MAX_FILE_BYTES, MAX_WRITTEN_BYTES, check_size, read_bytes
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration
 
@@ -42,6 +43,7 @@ MAX_VERSIONS = 1000  # that a search of the history reads
 RESPONSE_SECONDS = 3.0  # for which a program that has a fallback waits for the cluster
 SURVIVOR_SECONDS = 7.0  # to find a node, if each of four silent ones takes 1.5 s
 FROM_SURVIVOR = "no leader responds, so the keys are those of one node, at revision {}"
+_START, _START_BYTES = re.compile(rb'\{"revision": \d+, "(prefixes|probation)": '), 64
 
 
 def is_denied(error: Exception) -> bool:
@@ -141,7 +143,7 @@ class CacheFile:
         if not (stat.S_ISREG(status.st_mode) and _is_private(status)):
             raise CacheError("it must be a regular file that only this user can write")
         try:
-            fields = json.loads(read_bytes(self.path, MAX_WRITTEN_BYTES))
+            fields = json.loads(read_bytes(self.path, self._limit_bytes()))
             if fields["prefixes"] != self._prefix_names():
                 raise CacheError("it is for other prefixes; give each program its own file")
             values = {_bytes(name): _bytes(text) for name, text in fields[self.section].items()}
@@ -156,7 +158,7 @@ class CacheFile:
             origin += f" (written {_ago(self.path.stat().st_mtime)})"
         return f"the {self.section} of the cache, of {origin}, without any later change"
 
-    def write(self, values: Mapping[bytes, bytes], **fields: object) -> None:
+    def write(self, values: Mapping[bytes, bytes], revision: int, **fields: object) -> None:
         """Replace the file atomically. It inherits neither a mode nor an owner."""
         import tempfile  # noqa: PLC0415 - slow to import, and most programs have no cache
 
@@ -165,8 +167,9 @@ class CacheFile:
         if self.path.exists() and not self.path.is_file():
             raise CacheError(f"{self.path} is not a regular file")
         with contextlib.suppress(FileNotFoundError):  # A file that was named by mistake stays.
-            check_size(self.path.stat().st_size, MAX_WRITTEN_BYTES, self.path)
-        fields["prefixes"] = self._prefix_names()
+            if (size_bytes := self.path.stat().st_size) > MAX_FILE_BYTES:
+                check_size(size_bytes, self._limit_bytes(), self.path)
+        fields = {"revision": revision, **fields, "prefixes": self._prefix_names()}
         fields[self.section] = {_text(name): _text(value) for name, value in values.items()}
         descriptor, temporary = tempfile.mkstemp(prefix=".anchor-", dir=self.path.parent)
         try:
@@ -177,6 +180,12 @@ class CacheFile:
         finally:
             Path(temporary).unlink(missing_ok=True)
         fsync.sync_directory(self.path.parent)
+
+    def _limit_bytes(self) -> int:
+        """Only a file that starts like a cache may be large, so a wrong one is never loaded."""
+        with self.path.open("rb") as file:
+            is_cache = _START.match(file.read(_START_BYTES))
+        return MAX_WRITTEN_BYTES if is_cache else MAX_FILE_BYTES
 
     def _prefix_names(self) -> list[str]:
         # ``os.fsdecode`` does the same, except that it rejects arbitrary bytes on Windows.
