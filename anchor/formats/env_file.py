@@ -56,6 +56,7 @@ _EXPANSION = re.compile(
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t"} | {each: each for each in '"\\`'}
 _MAX_EXPANDED_CHARACTERS = 64 << 20
 
+_EXPANDED_IN_ANY_QUOTES = re.compile(rb"\$\{?\w|\\\$")  # by Next.js and Vite
 _MISREAD_IN_SINGLE_QUOTES = re.compile(r"\\(\\|\Z)")  # by python-dotenv
 _MISREAD_IN_DOUBLE_QUOTES = re.compile(
     r"""["`] | \\([\\'$\nabfnrtv]|\Z) | \$[\w{(\[@*#?$!-]""", re.ASCII | re.VERBOSE
@@ -211,6 +212,11 @@ def write_dotenv(keys: Keys, *, keep_case: bool = False) -> list[str]:
                 "file, or use another format, such as json",
             )
     return write_env(keys, keep_case=keep_case)
+
+
+def names_with_references(keys: Keys) -> list[bytes]:
+    """Return the names whose values have a ``$`` that Next.js and Vite expand in a .env file."""
+    return [name for name, value in keys.keys.items() if _EXPANDED_IN_ANY_QUOTES.search(value)]
 
 
 def write_docker_env(keys: Keys, *, keep_case: bool = False) -> list[str]:

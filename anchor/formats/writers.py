@@ -34,15 +34,15 @@ if TYPE_CHECKING:
     from anchor.formats.keys import Keys
 
 TYPED_FORMATS = {"json": write_json, "yaml": write_yaml, "toml": write_toml}
-_DOTENV = "dotenv"  # env for an unknown reader; only a file's name selects it
-VARIABLE_FORMATS = {"env": write_env, "docker-env": write_docker_env, _DOTENV: write_dotenv}
+DOTENV = "dotenv"  # env for an unknown reader; only a file's name selects it
+VARIABLE_FORMATS = {"env": write_env, "docker-env": write_docker_env, DOTENV: write_dotenv}
 _FLAT_FORMATS = {"properties": write_properties}
 FORMATS = (*TYPED_FORMATS, "env", "docker-env", *_FLAT_FORMATS, "dir")
 
 # These formats skip Consul's folders only if they cannot write them.
-_FORMATS_WITH_FOLDERS = {"json", "yaml", "env", _DOTENV, "properties"}
+_FORMATS_WITH_FOLDERS = {"json", "yaml", "env", DOTENV, "properties"}
 
-_SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml", "env": _DOTENV}
+_SUFFIXES = {each: each for each in FORMATS if each != "dir"} | {"yml": "yaml", "env": DOTENV}
 
 
 def format_of(path: str | os.PathLike[str]) -> str | None:
@@ -51,7 +51,7 @@ def format_of(path: str | os.PathLike[str]) -> str | None:
         return "dir"
     name = PurePath(path).name.lower()
     _, dot, suffix = name.rpartition(".")
-    return (_SUFFIXES.get(suffix) if dot else None) or (_DOTENV if name[:5] == ".env." else None)
+    return (_SUFFIXES.get(suffix) if dot else None) or (DOTENV if name[:5] == ".env." else None)
 
 
 def typed_hint(kind: str, keys: Keys) -> str | None:

@@ -8,6 +8,7 @@ import re
 import stat
 import sys
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from anchor.agent.delivery.decryption import decrypted
@@ -41,9 +42,10 @@ from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.terminal.errors import fail, warn_of_skipped
 from anchor.cli.terminal.output import ERROR, NOT_FOUND, OK, write
 from anchor.conventions.floor import parse_share
-from anchor.conventions.text import printable
+from anchor.conventions.text import joined, printable
+from anchor.formats.env_file import names_with_references
 from anchor.formats.syntax.checker import syntax_of
-from anchor.formats.writers import FORMATS, VARIABLE_FORMATS, format_of, typed_hint
+from anchor.formats.writers import DOTENV, FORMATS, VARIABLE_FORMATS, format_of, typed_hint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -172,6 +174,8 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
         ).render
     kind, typed = plan.options["format"], TYPED_SWITCH.flag in plan.switches
     may_hint = not typed
+    is_dotenv = kind == DOTENV or (kind == "env" and Path(plan.options["to"]).match(".env*"))
+    named: set[str] = set()
 
     def render_format(keys: Input) -> Content:
         nonlocal may_hint
@@ -182,7 +186,14 @@ def _renderer(plan: RunSubcommand, reporter: StderrReporter) -> Callable[[Input]
         if may_hint and (hint := typed_hint(kind, keys)):
             may_hint = False
             reporter.warning(hint)
-        return render(kind, keys, typed=typed, keep_case=KEEP_CASE_SWITCH.flag in plan.switches)
+        content = render(kind, keys, typed=typed, keep_case=KEEP_CASE_SWITCH.flag in plan.switches)
+        if is_dotenv and (new := set(map(keys.show, names_with_references(keys))) - named):
+            named.update(new)
+            reporter.warning(
+                f"Next.js and Vite would misread the $ in {printable(joined(sorted(new)), 1000)}, "
+                "because they expand it even in quotes; for them, use exec instead of this file"
+            )
+        return content
 
     return render_format
 

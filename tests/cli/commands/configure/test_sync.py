@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import urllib.request
@@ -161,6 +162,21 @@ def test_a_value_that_dotenv_misreads_needs_an_explicit_format(sync, once, clien
         assert once("--to=a.env", "--format=env")[0] == 0
         assert text_of(tmp_path / "a.env") == 'V="secret\'s\\$5"\n'
         process.wait_for_write(client.put("app/v", "2"))
+
+
+def test_a_dollar_sign_that_bundlers_expand_is_named_once(sync, once, client, tmp_path):
+    client.put("app/price", "5$ or $-1")
+    first = client.put("app/password", "Xk9$mP2vQ")
+    with sync("--to=.env") as process:
+        process.wait_for_write(first)
+        process.wait_for_write(client.put("app/hash", "$2b$12"))
+        process.wait_for_write(client.put("app/escaped", r"a\$ b"))
+        named = re.findall(r"misread the \$ in (.*), because .* use exec", process.errors)
+        assert named == ["'app/password'", "'app/hash'", "'app/escaped'"]
+        assert "mP2vQ" not in process.errors
+    assert "PASSWORD='Xk9$mP2vQ'\n" in text_of(tmp_path / ".env")
+    assert "Next.js" in once("--to=.env.local", "--format=env")[1]
+    assert "Next.js" not in once("--to=unit.env", "--format=env")[1] + once("--to=a.json")[1]
 
 
 def test_the_candidate_is_quoted_has_the_suffix_and_is_hidden(once, client, tmp_path):
