@@ -41,11 +41,19 @@ _EXPORT_AGAIN = "export the keys with `etcdctl get --prefix '' -w json`"
 
 
 class JsonConverter:
-    """Converts one file. Its iterators raise ImportFormatError."""
+    """Converts one file. Its iterators raise ImportFormatError.
 
-    def __init__(self, findings: Findings, *, allow_empty_values: bool) -> None:
+    An element of an array that has only a key and a value is Consul's if ``arrays_in_base64``.
+    If that is None, the values are text, and a file in which they all look encoded is rejected.
+    """
+
+    def __init__(
+        self, findings: Findings, *, allow_empty_values: bool, arrays_in_base64: bool | None
+    ) -> None:
         self._findings = findings
         self._allow_empty_values = allow_empty_values
+        self._arrays_in_base64 = arrays_in_base64
+        self._looks_encoded: bool | None = None  # all such values so far; None before the first
         # The current etcd export, which may consist of several pages.
         self._keys = 0
         self._has_values = False
@@ -57,13 +65,18 @@ class JsonConverter:
         while text.peek():
             elements: Iterator[Json]
             if text.peek() == "[":
-                elements = chain.from_iterable(map(self._expand, text.array()))
+                elements = chain.from_iterable(map(self._array_element, text.array()))
             elif text.starts_with(ETCD_START):
                 elements = self._etcd_response(text.members())
             else:
                 elements = self._expand(text.value())
             yield from map(_encode, elements)
         self._end_etcd_export()
+        if self._looks_encoded:
+            raise ImportFormatError(
+                "every value is Base64 of text, as in an export of Consul; use 'kv import' to "
+                "decode the values, or pass --format jsonl to store them as they are"
+            )
 
     def lines(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
         """Yield blocks of JSON lines, in which only the lines of other programs are changed."""
@@ -81,6 +94,22 @@ class JsonConverter:
             element = None  # the validation reports it
         converted = self._convert(element)
         return line + b"\n" if converted is element else _encode(converted)
+
+    def _array_element(self, element: Json) -> Iterator[Json]:
+        """Like ``_expand``. Consul's own import does not need the field ``flags``."""
+        if isinstance(element, dict) and sorted(map(str.lower, element)) == ["key", "value"]:
+            fields = {name.lower(): each for name, each in element.items()}
+            value = fields["value"]
+            if self._arrays_in_base64:
+                if isinstance(value, str) and _decoded(value) is None:
+                    raise ImportFormatError(
+                        f"the value of {printable(str(fields['key']), 100)} is not Base64, which "
+                        "'kv import' expects; use 'import' to store the values as they are"
+                    )
+                element = fields | {"flags": 0}
+            elif self._arrays_in_base64 is None and value and self._looks_encoded is not False:
+                self._looks_encoded = _is_encoded_text(value)
+        return self._expand(element)
 
     def _expand(self, element: Json) -> Iterator[Json]:
         """Yield the keys in an element, which may be a whole response."""
@@ -225,6 +254,19 @@ def starts_with_other_names(content: bytes) -> bool:
     consul = {"flags", "lockindex", "createindex", "modifyindex"}
     known = FIELDS | _RANGE_FIELDS | _ETCD_KEY_FIELDS | consul | {"action", "node"}
     return not names <= known and names.isdisjoint({"key", "kvs", "action"})
+
+
+def _decoded(value: str) -> bytes | None:
+    with suppress(ValueError):
+        return a2b_base64(value, strict_mode=True)
+    return None
+
+
+def _is_encoded_text(value: Json) -> bool:
+    decoded = _decoded(value) if isinstance(value, str) else None
+    if decoded is None:
+        return False
+    return "".join(decoded.decode(errors="surrogateescape").split()).isprintable()
 
 
 def _base64_value(value: Json) -> dict[str, Json]:

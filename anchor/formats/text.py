@@ -114,7 +114,7 @@ class Findings:
     """Those of them that are named after their lease, as the keys of locks and elections are."""
     is_etcd: bool = False
     skipped_paths: set[bytes] = field(default_factory=set)
-    """The entries of a directory that gave no key, so that ``--prune`` must not act on them."""
+    """The entries of a directory that gave no key."""
     large_files: list[Path] = field(default_factory=list)
     """The files of a directory that are too large for a value."""
     warnings: list[str] = field(default_factory=list)

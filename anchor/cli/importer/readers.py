@@ -75,6 +75,8 @@ class ImportSource:
     """Whether the file can be cut at any line."""
     total_bytes: int | None = None
     """The expected total size of the lines, if it differs much from the file size."""
+    is_table: bool = False
+    """Whether the format is CSV or properties, in which a store with any names can be exported."""
 
     @property
     def is_export(self) -> bool:
@@ -91,6 +93,7 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
     kind: str = "",
     flatten: bool = False,
     is_strict: bool = False,
+    is_consul: bool = False,
     documents: str = "",
     progress: ProgressFactory = lambda *_: nullcontext(lambda _: None),
 ) -> ImportSource:
@@ -98,7 +101,7 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
 
     Without a ``kind`` from FORMATS, the content decides the format, and ``name`` distinguishes
     formats that look alike. Every file of ``NAME=value`` lines is read as ``.env``, unless
-    ``is_strict``.
+    ``is_strict``. With ``is_consul``, the values in a JSON array are Base64.
     """
     head = file.read(max(size, _MIN_HEAD_BYTES))
     is_cut = len(head) >= max(size, _MIN_HEAD_BYTES)
@@ -121,7 +124,10 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
         content, chunks = _peek(chunks)
         kind = "json" if _is_object_of_names(content, flatten=flatten) else kind
     if kind == "jsonl":
-        converter = JsonConverter(findings, allow_empty_values=allow_empty_values)
+        in_base64 = False if is_named else (is_consul or None)
+        converter = JsonConverter(
+            findings, allow_empty_values=allow_empty_values, arrays_in_base64=in_base64
+        )
         if _is_json_document(text.lstrip()):
             return ImportSource(_in_chunks(converter.documents(chunks), size), findings, "element")
         return ImportSource(converter.lines(chunks), findings, is_json_lines=True)
@@ -142,7 +148,8 @@ def read_source(  # noqa: PLR0913 - the file and the flags of ``import``
         text = _whole_text(chunks)
         converted = convert_document(kind, text, flatten=flatten, documents=documents)
         return ImportSource(_in_chunks(converted, size), findings, "value")
-    return ImportSource(_in_chunks(converted, size), findings)
+    is_table = kind in {"csv", "properties"}
+    return ImportSource(_in_chunks(converted, size), findings, is_table=is_table)
 
 
 def read_typed(

@@ -79,6 +79,8 @@ class RunSubcommand:
     """The switches that were given, such as ``--prefix``."""
     command: tuple[str, ...] = ()
     """The command after ``--``, for the subcommands that run one."""
+    is_consul: bool = field(default=False, compare=False)
+    """Whether it was spelled ``kv ...``, so that its input has the meaning that Consul gives it."""
     recipients_path: Path | None = None
     """The ``recipients-file`` of a client's file, which does not itself request encryption."""
     notes: tuple[str, ...] = ()

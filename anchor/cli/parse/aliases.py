@@ -7,6 +7,7 @@ command line.
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.cli.parse.subcommands import SUBCOMMANDS, load, takes_value
@@ -196,6 +197,12 @@ def translate(arguments: Sequence[str]) -> list[str]:
     return [*command.split(), *words, *rest]
 
 
+def is_consul(arguments: Sequence[str]) -> bool:
+    """Return whether the subcommand is spelled ``kv ...``."""
+    grouped = _group(list(takewhile(lambda each: each != "--", arguments)))
+    return next((each.words for each in grouped if not each.is_flag), ()) == ("kv",)
+
+
 def _group(arguments: Sequence[str]) -> list[_Argument]:
     grouped: list[_Argument] = []
     for argument in arguments:
@@ -279,8 +286,6 @@ def _consul_arguments(command: str, flags: list[str], operands: list[str]) -> li
                 f"kv put: to store a file, use 'put KEY < {value[1:]}'; "
                 "to store a value that starts with '@', use 'put KEY VALUE'"
             )
-        case "put", [key]:  # not standard input
-            operands = [key, ""]
         case "get", [] if "--prefix" in flags:
             operands = [""]
     return [*flags, "--", *operands]

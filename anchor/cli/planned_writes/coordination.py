@@ -63,7 +63,7 @@ def is_record(key: bytes, *states: Entry | bytes | None) -> bool:
 
 
 @contextmanager
-def _unless_denied() -> Iterator[None]:
+def unless_denied() -> Iterator[None]:
     """Ignore a node's final error. An outage must not make a protected key look ordinary."""
     try:
         yield
@@ -114,7 +114,7 @@ class ImportGuard:
         if _LOCK_KEY.search(key) and key in self._held_keys:
             return True
         if key.endswith(KEY_SUFFIX) or _PERMANENT_ROLLOUT_KEY.search(key):
-            with _unless_denied():  # The user may be allowed only to write.
+            with unless_denied():  # The user may be allowed only to write.
                 return is_record(key, self._client.get(key))
         return False
 
@@ -143,7 +143,7 @@ class ImportGuard:
         """The keys of the cluster's holders and waiters, as far as the user may read them."""
         keys: set[bytes] = set()
         after: bytes | None = b""
-        with _unless_denied():
+        with unless_denied():
             while after is not None:
                 query = urlencode({"after": after, "readable": "true"})
                 page = self._client.administer("GET", f"/locks?{query}")

@@ -10,7 +10,7 @@ import marshal
 import os
 import shlex
 import tempfile
-from functools import cached_property
+from functools import cached_property, partial
 from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -18,8 +18,13 @@ from anchor.cli.options.options import ALLOW_PLAIN_SWITCH, EXIT_CODE_SWITCH
 from anchor.cli.planned_writes.conflicts import RevertChecker, UndoChecker
 from anchor.cli.planned_writes.coordination import ImportGuard, SkippedKeys
 from anchor.cli.planned_writes.dialog import Wording, carry_out, new_plan
-from anchor.cli.planned_writes.plan import MEMORY_BYTES
+from anchor.cli.planned_writes.plan import MEMORY_BYTES, State
 from anchor.cli.planned_writes.secret_comparison import SecretComparison
+from anchor.cli.planned_writes.stored_names import (
+    ImportConflictError,
+    check_clashes,
+    check_skipped_paths,
+)
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import DIFFERENT, OK
 from anchor.client.entries import Difference
@@ -75,7 +80,6 @@ class Input:
         self.ignored = 0
         """The number of names that are not below the old prefix."""
         self.lock_keys: set[bytes] = set()
-        self.skipped_paths: tuple[bytes, ...] = ()
 
     def add(self, name: bytes, state: Wanted) -> None:
         """Set the state of the key for this name. Raises ImportFormatError or OSError."""
@@ -96,9 +100,7 @@ class Input:
             if fields := parse_request(line):
                 name = fields.get("key", fields.get("delete"))
                 self.add(bytes_of(name, fields.get("key_encoding", "utf-8")), _state_in(fields))
-        findings, rename = content.findings, self._renaming.apply
-        self.lock_keys = set(rename(findings.lock_keys))
-        self.skipped_paths = tuple(rename(each + b"/" for each in findings.skipped_paths))
+        self.lock_keys = set(self._renaming.apply(content.findings.lock_keys))
 
     def __getitem__(self, key: bytes) -> Wanted:
         self._spool.seek(self._offsets[key])
@@ -142,8 +144,9 @@ def _state_in(fields: dict[str, str]) -> Wanted:
 def import_changes(
     client: Client, request: RunSubcommand, content: ImportSource, on_read: Callable[[], None]
 ) -> int:
-    """Return the exit code. Raises ClientError, OSError, ImportFormatError or PlanFileError.
+    """Return the exit code.
 
+    Raises ClientError, OSError, ImportFormatError, ImportConflictError or PlanFileError.
     ``on_read`` is called once the findings of the content are complete, before any question.
     """
     prefix, prunes = os.fsencode(request.options.get("prefix", "")), "--prune" in request.switches
@@ -153,6 +156,7 @@ def import_changes(
         wanted.add_file(content)
         on_read()
         _check_selection(wanted, renaming.old, prunes=prunes)
+        check_skipped_paths(client, renaming.apply(content.findings.skipped_paths))
         if wanted.keys and prefix and "strip-prefix" not in request.options:
             _check_prefix(wanted.keys, prefix, is_export=content.is_export, prunes=prunes)
         if prefix and "--typed" in request.switches and not prunes:
@@ -160,7 +164,15 @@ def import_changes(
         name = printable(request.operands[0], 100)
         title = f"Import {'standard input' if name == '-' else name}"
         title += f" into {printable(show_key(prefix), 100)}" if prefix else ""
-        return write_input(client, request, wanted, title, needs_confirmation=prunes)
+        review = partial(_review, client, request, content)
+        return write_input(client, request, wanted, title, needs_confirmation=prunes, review=review)
+
+
+def _review(client: Client, request: RunSubcommand, content: ImportSource, plan: Plan) -> list[str]:
+    deleted = {step.key for step in plan.steps(State.PENDING) if step.value is None}
+    created = (step.key for step in plan.steps(State.PENDING) if step.action == "create")
+    check_clashes(client, request, content, created, deleted)
+    return []
 
 
 def write_input(  # noqa: PLR0913 - the parts of a command
@@ -170,7 +182,7 @@ def write_input(  # noqa: PLR0913 - the parts of a command
     title: str,
     *,
     needs_confirmation: bool,
-    review: Callable[[Plan], Iterable[str]] = lambda _: (),
+    review: Callable[[Plan], Iterable[str]],
 ) -> int:
     """Write the keys that differ, and return the exit code. Raises as ``import_changes`` does.
 
@@ -187,7 +199,7 @@ def write_input(  # noqa: PLR0913 - the parts of a command
         kept_secrets = SkippedKeys()
         for key, state, entry in wanted.beside(entries):
             if state is None:
-                if entry is None or not prunes or (key + b"/").startswith(wanted.skipped_paths):
+                if entry is None or not prunes:
                     continue
                 if _is_spared_secret(entry, wanted, request):
                     kept_secrets.add(key)
@@ -195,8 +207,11 @@ def write_input(  # noqa: PLR0913 - the parts of a command
                     plan.take_back(Difference(key, None, entry))
             elif _is_current(state, entry):
                 unchanged += 1
-            elif _is_transfer(request) and _replaces_secret(state, entry):
-                kept_secrets.add(key)
+            elif _keeps_secrets(request) and _replaces_secret(state, entry):
+                if secrets.is_same(key, entry, state.value):
+                    unchanged += 1
+                else:
+                    kept_secrets.add(key)
             elif not plan.includes_records and guard.protects(key, state.value):
                 plan.skipped_records.add(key)
             else:
@@ -204,6 +219,7 @@ def write_input(  # noqa: PLR0913 - the parts of a command
                     not_drifted += not secrets.differs(key, entry, state.value)
                 plan.add(key, state.value, entry, state.expiry)
                 made_permanent += bool(entry and entry.expires and not state.expiry)
+        _check_secrets_are_chosen(request, kept_secrets)
         _warn_of_effects(request, made_permanent, kept_secrets)
         wording = _wording(request, title, review(plan), unchanged)
         checker = (
@@ -218,9 +234,22 @@ def write_input(  # noqa: PLR0913 - the parts of a command
         return DIFFERENT if reports_drift and code == OK and len(plan) > not_drifted else code
 
 
-def _is_transfer(request: RunSubcommand) -> bool:
-    """Return whether the input comes from another prefix or cluster, which has other secrets."""
+def _keeps_secrets(request: RunSubcommand) -> bool:
+    """By default, ``--strip-prefix`` suggests another environment, which has other secrets."""
+    if choice := request.options.get("secrets"):
+        return bool(choice == "keep")
     return bool(request.options.get("strip-prefix"))
+
+
+def _check_secrets_are_chosen(request: RunSubcommand, kept: SkippedKeys) -> None:
+    """An export of the same prefix may be this cluster's backup, or come from another cluster."""
+    old, new = request.options.get("strip-prefix"), request.options.get("prefix")
+    if kept.count and old and old == new and "secrets" not in request.options:
+        raise ImportConflictError(
+            f"the input would change {counted(kept.count, 'encrypted value')} ({kept.names})",
+            "pass --secrets replace to restore this cluster's own export, or --secrets keep if "
+            "the input is from another environment",
+        )
 
 
 def _replaces_secret(state: Wanted, entry: Entry | None) -> bool:
@@ -232,9 +261,11 @@ def _is_spared_secret(entry: Entry, wanted: Input, request: RunSubcommand) -> bo
     """An input without secrets does not own those of the prefix, which ``put`` may have stored."""
     if not is_encrypted(entry.value) or entry.expires:  # The plan skips expiring keys.
         return False
+    if "secrets" in request.options:
+        return _keeps_secrets(request)
     if ALLOW_PLAIN_SWITCH.flag in request.switches:
         return False
-    return _is_transfer(request) or not wanted.has_secrets
+    return _keeps_secrets(request) or not wanted.has_secrets
 
 
 def _warn_of_effects(
@@ -248,11 +279,8 @@ def _warn_of_effects(
     if not kept_secrets.count:
         return
     kept = f"{counted(kept_secrets.count, 'encrypted value')} ({kept_secrets.names})"
-    if _is_transfer(request):
-        print_note(
-            f"keeping {kept}, because --strip-prefix leaves the target's secrets as they are; to "
-            "replace one, use put, or delete it before the import"
-        )
+    if _keeps_secrets(request):
+        print_note(f"keeping {kept} of the target; --secrets replace would change them too")
     else:
         print_error(
             f"warning: --prune keeps {kept}, because the input has none; to delete such keys, use "

@@ -52,6 +52,10 @@ class SecretComparison:
         self._undecided.add(key)
         return None
 
+    def is_same(self, key: bytes, old: Entry | None, new: bytes | None) -> bool:
+        """Return whether the identity shows that two values hold one secret."""
+        return self._identity is not None and self.differs(key, old, new) is False
+
     def print_note(self) -> None:
         """Name the secrets that could not be compared, on standard error."""
         if (keys := self._undecided).count:

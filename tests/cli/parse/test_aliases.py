@@ -42,7 +42,6 @@ def plan(line):
         ("kv delete -recurse=true app/", "del --prefix app/"),
         ("kv delete -recurse=false app/", "del app/"),
         ("kv put kv put", "put kv put"),
-        ("kv put k", "put k ''"),
         ("kv put k -", "put k -"),
         ("kv put -- k -1", "put -- k -1"),
         ("kv export app/", "export --prefix app/"),

@@ -1,4 +1,4 @@
-"""``undo`` and ``revert`` for users with few permissions."""
+"""``undo``, ``revert``, ``import`` and ``kv put`` for users with few permissions."""
 
 import os
 import re
@@ -67,6 +67,33 @@ def test_write_permission_is_checked_for_all_batches_before_the_first(anchor, cl
     assert f"no permission to write the key {app}c000000" in result.err
     assert anchor("undo", allowed, "--yes").code == 0
     assert len(state(client, app)) == 260
+
+
+@pytest.fixture
+def _writer(client, app, monkeypatch, _user):
+    """The commands run as a user who may write the prefix, and read nothing."""
+    route, permissions = f"/users/{app.rstrip('/')}w/tokens", {"write": [{"prefix": app}]}
+    monkeypatch.setenv("ANCHOR_TOKEN", client.administer("POST", route, permissions)["token"])
+
+
+@pytest.mark.usefixtures("_writer")
+def test_a_token_that_may_only_write_imports_settings(anchor, client, app, tmp_path):
+    client.put(f"{app}db", "old")
+    (file := tmp_path / "a.env").write_text(f"{app}db/host=1\n")
+    assert (anchor("import", file).code, client.get(f"{app}db/host")) == (0, b"1")
+
+
+def test_a_clash_is_found_among_the_keys_that_the_user_may_read(anchor, client, app, tmp_path):
+    client.put(f"{app}b", "old")
+    (file := tmp_path / "a.env").write_text(f"{app}a=1\n{app}b/host=1\n")
+    assert (anchor("import", file).code, state(client, app)) == (4, {b"b": b"old"})
+
+
+@pytest.mark.usefixtures("_writer")
+def test_kv_put_does_not_empty_a_value_that_it_cannot_read(anchor, client, app):
+    client.put(f"{app}k", "old")
+    assert (anchor("kv", "put", f"{app}k").code, client.get(f"{app}k")) == (4, b"old")
+    assert (anchor("kv", "put", f"{app}k", "").code, client.get(f"{app}k")) == (0, b"")
 
 
 def test_revert_needs_to_read_the_whole_prefix(anchor, client, app):

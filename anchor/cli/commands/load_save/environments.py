@@ -25,7 +25,7 @@ from anchor.cli.options.options import (
     switch,
 )
 from anchor.cli.parse.subcommands import CommandLine, Subcommand, check_prefix_pair
-from anchor.cli.planned_writes.clashes import new_clashes
+from anchor.cli.planned_writes.clashes import CLASH_SWITCH, describe, new_clashes
 from anchor.cli.planned_writes.coordination import COORDINATION_SWITCH, SkippedKeys, is_record
 from anchor.cli.planned_writes.plan import MEMORY_BYTES, PlanFileError, State, differences
 from anchor.cli.planned_writes.planned_import import Input, Renaming, Wanted, write_input
@@ -48,8 +48,6 @@ if TYPE_CHECKING:
 
 _ALL_SWITCH = switch("all", "with --yes and without names, also overwrite existing keys")
 _DELETE_SWITCH = switch("allow-delete", "with --yes, delete the named keys that only TARGET has")
-_CLASH_SWITCH = switch("allow-clash", "create names that sync or exec cannot use beside others")
-_MAX_NAMED_CLASHES = 10
 
 
 class _RejectedError(Exception):
@@ -229,7 +227,7 @@ def _review(request: RunSubcommand, list_names: Callable[[], _Names], plan: Plan
             (deleted if step.value is None else created).add(step.key.removeprefix(target))
     if deleted and YES_SWITCH.flag in request.switches:
         _check_deletion(request, source + min(deleted), target + min(deleted))
-    if created and _CLASH_SWITCH.flag not in request.switches:
+    if created and CLASH_SWITCH.flag not in request.switches:
         names = list_names()
         after = (names.target | created) - deleted
         _check_clashes(target, names.source | created, names.target, after)
@@ -260,19 +258,13 @@ def _check_clashes(
     clashes = list(new_clashes(source, before, after))
     if not clashes:
         return
-    causes = [
-        f"{_show(target + each.name)} {each.problem} {_show(target + each.other)}"
-        for each in clashes[:_MAX_NAMED_CLASHES]
-    ]
-    if len(clashes) > _MAX_NAMED_CLASHES:
-        causes.append(counted(len(clashes) - _MAX_NAMED_CLASHES, "more name clashes", "more clash"))
     obsolete = sorted({name for each in clashes for name in each.obsolete})
     advice = (
-        f"to keep both, pass {_CLASH_SWITCH.flag}; to delete the old keys, name the keys to copy "
+        f"to keep both, pass {CLASH_SWITCH.flag}; to delete the old keys, name the keys to copy "
         "and also: "
     )
     raise _RejectedError(
-        joined(causes), advice + shlex.join(map(show_key, obsolete)), PRECONDITION_FAILED
+        describe(clashes, target), advice + shlex.join(map(show_key, obsolete)), PRECONDITION_FAILED
     )
 
 
@@ -310,7 +302,7 @@ SUBCOMMANDS = {
         page="environments",
         options=(MESSAGE_OPTION,),
         switches=(
-            DRY_RUN_SWITCH, YES_SWITCH, _ALL_SWITCH, _DELETE_SWITCH, _CLASH_SWITCH,
+            DRY_RUN_SWITCH, YES_SWITCH, _ALL_SWITCH, _DELETE_SWITCH, CLASH_SWITCH,
             COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH,
         ),
         check=_check_copy, has_prefix=True, what_to_check="those keys",

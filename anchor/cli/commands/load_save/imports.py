@@ -12,7 +12,10 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import stat
+import sys
 from binascii import a2b_base64
+from collections import deque
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -51,28 +54,36 @@ from anchor.cli.options.options import (
 )
 from anchor.cli.parse.sources import Sources
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.planned_writes.clashes import CLASH_SWITCH
 from anchor.cli.planned_writes.coordination import COORDINATION_SWITCH, ImportGuard
 from anchor.cli.planned_writes.plan import PlanFileError
 from anchor.cli.planned_writes.planned_import import import_changes
 from anchor.cli.planned_writes.runs import UndoableRun
-from anchor.cli.remote.secret_lines import plain_keys, with_values
+from anchor.cli.planned_writes.stored_names import (
+    ImportConflictError,
+    check_clashes,
+    check_skipped_paths,
+)
+from anchor.cli.remote.secret_lines import plain_keys, puts, with_values
 from anchor.cli.remote.secrets import check_plain_writes
 from anchor.cli.terminal.errors import describe_file_error, fail, print_error, print_note
-from anchor.cli.terminal.output import ERROR, OK
+from anchor.cli.terminal.output import ERROR, OK, PRECONDITION_FAILED
 from anchor.cli.terminal.progress import Progress
 from anchor.cli.terminal.streams import (
     STDIO,
     file_size,
+    file_type,
     open_seekable,
 )
 from anchor.client import Client, ClientError, PreconditionFailed, Refused
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted, printable
 from anchor.formats.text import ImportFormatError
-from anchor.system.file_status import is_dir
+from anchor.system.file_status import is_dir, is_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from typing import BinaryIO
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.formats.text import Findings
@@ -86,6 +97,9 @@ IMPORT_OPTIONS = (
            "put this before every key, and write only the keys that differ"),
     Option("strip-prefix", "PREFIX", str, OWN,
            "import only the keys with this prefix, and replace it with that of --prefix"),
+    Option("secrets", "CHOICE", value_types.OneOf("keep", "replace"), OWN,
+           "with --strip-prefix, keep or replace the encrypted values that the target has "
+           "(default: keep if the prefixes differ, and otherwise you must choose)"),
     Option("format", "FORMAT", value_types.OneOf(*FORMATS), OWN,
            f"one of {', '.join(FORMATS)} (default: detected)"),
     Option("documents", "NUMBERS", str, OWN,
@@ -100,7 +114,7 @@ IMPORT_SWITCHES = (
     switch("typed", "with --flatten, keep the types and names for export --typed and sync --typed"),
     switch("prune", "also delete the keys with the prefix that the input lacks"),
     *(DRY_RUN_SWITCH, YES_SWITCH, EMPTY_VALUES_SWITCH, COORDINATION_SWITCH, ALLOW_PLAIN_SWITCH),
-    *(ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH, EXIT_CODE_SWITCH),
+    *(ALLOW_CIPHERTEXT_SWITCH, CLASH_SWITCH, KEEP_NEWLINE_SWITCH, EXIT_CODE_SWITCH),
 )
 
 BLOCK_BYTES = 1 << 20
@@ -126,6 +140,8 @@ def import_keys(client: Client, plan: RunSubcommand) -> int:
     except ImportFormatError as error:
         name = plan.operands[0]
         return fail("import" if name == STDIO else f"import: {name}", str(error), ERROR)
+    except ImportConflictError as error:
+        return fail(plan.subcommand, str(error), PRECONDITION_FAILED)
     except PlanFileError as error:
         return fail(plan.subcommand, str(error), ERROR)
     return OK
@@ -146,7 +162,7 @@ def _import_changes(client: Client, plan: RunSubcommand) -> int:
 def import_lines(client: Client, plan: RunSubcommand) -> None:
     """Import a file, and print the count and the ``undo``.
 
-    Raises ClientError, OSError or ImportFormatError.
+    Raises ClientError, OSError, ImportFormatError or ImportConflictError.
     """
     with UndoableRun(client, plan, plan.options.get("message")) as run:
         _import_lines(client, plan, run)
@@ -196,6 +212,7 @@ def _validated_source(
         return
     with open_seekable(name) as file:
         start, size_bytes = file.tell(), file_size(file)
+        _check_not_empty(plan, file)
 
         def read() -> ImportSource:
             file.seek(start)
@@ -210,6 +227,7 @@ def _validated_source(
                 kind=kind,
                 flatten="--flatten" in plan.switches,
                 is_strict="prefix" in plan.options,
+                is_consul=plan.is_consul,
                 documents=documents,
                 progress=_counting,
             )
@@ -221,6 +239,28 @@ def _validated_source(
             warn_of_foreign_file(file.read(BLOCK_BYTES), name)
             raise
         yield content, size_bytes
+
+
+def _check_not_empty(plan: RunSubcommand, file: BinaryIO) -> None:
+    """A command that fails leaves an empty pipe. So does an export of no keys, which is valid."""
+    head, name = file.read(BLOCK_BYTES), plan.operands[0]
+    if head.strip() or len(head) == BLOCK_BYTES or not _expects_settings(plan):
+        return
+    if not (file_type(sys.stdin) == stat.S_IFREG if name == STDIO else is_file(Path(name))):
+        reason = Effect.NONE.explain("the input is empty", "imported")
+        raise ImportFormatError(
+            f"{reason}; check the command that writes it, or pass --format jsonl if it is an "
+            "export that may have no keys"
+        )
+
+
+def _expects_settings(plan: RunSubcommand) -> bool:
+    """Return whether the flags are those for a file of settings, rather than for an export."""
+    if "format" in plan.options:
+        return bool(plan.options["format"] != "jsonl")
+    has_relative_names = "prefix" in plan.options and "strip-prefix" not in plan.options
+    is_document = "--flatten" in plan.switches or "documents" in plan.options
+    return has_relative_names or is_document or bool(plan.recipients)
 
 
 def _prepare(
@@ -240,11 +280,18 @@ def _prepare(
         check_patterns(plan, content.chunks)
     if plan.recipients:
         content = _validate(client, read_stored, None, lambda grown: grown.chunks)
-    encrypts_all = bool(plan.recipients) and "encrypt" not in plan.options
-    if encrypts_all or _is_planned(plan):  # A plan has its own guard.
+    if _is_planned(plan):  # A plan has its own guards.
         return content
+    if not content.is_export:
+        checked = read()
+        keys = (key for key, _ in puts(checked.chunks))
+        check_clashes(client, plan, checked, keys)
+        deque(keys, maxlen=0)  # completes the findings
+        check_skipped_paths(client, checked.findings.skipped_paths)
+        content = read_stored()
     passes = chain([content], iter(read_stored, None))  # Opening a snapshot again is slow.
-    check_plain_writes(client, plan, lambda: plain_keys(next(passes).chunks))
+    if not plan.recipients or "encrypt" in plan.options:
+        check_plain_writes(client, plan, lambda: plain_keys(next(passes).chunks))
     return next(passes)
 
 
@@ -353,6 +400,8 @@ def _check_import(line: CommandLine) -> Iterator[str]:
         shown = printable(prefix, 80)
         fixed = shlex.quote(f"{shown}/")
         yield f"--prune: would also delete keys such as {shown}2/x; write --prefix {fixed}"
+    if "secrets" in line.flags.options and "strip-prefix" not in line.flags.options:
+        yield "--secrets: requires --strip-prefix; without it, the input's secrets are written"
     if "--typed" in line.flags.switches and "--flatten" not in line.flags.switches:
         yield "--typed: requires --flatten"
     if "--exit-code" in line.flags.switches and "--dry-run" not in line.flags.switches:
@@ -376,8 +425,7 @@ SUBCOMMANDS = {
         "first, and nothing is written if it is invalid or incomplete. With --prefix, unchanged "
         "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo takes "
         "back. --prune asks first, and spares locks, schedules and expiring keys. It deletes "
-        "encrypted values only if the input has some too, or with --allow-plain. With "
-        "--strip-prefix, the encrypted values that the target already has are kept. "
+        "encrypted values only if the input has some too, or with --allow-plain. "
         "--dry-run --exit-code tells a script whether the keys have drifted from the input.",
         examples=(
             "anchor.pyz import app.yaml --prefix app/ --flatten",

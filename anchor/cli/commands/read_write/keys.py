@@ -185,11 +185,16 @@ def _encode_line(fields: dict[str, object]) -> bytes:
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
 
 
-def put(client: Client, plan: RunSubcommand) -> int:
+def put(client: Client, plan: RunSubcommand) -> int:  # noqa: PLR0911 - one for each mistake
     """Write a value."""
     subject = f"put {plan.operands[0]}"
     if len(plan.operands) == 2 and plan.operands[1] != "-":
         value = os.fsencode(plan.operands[1])
+    elif len(plan.operands) == 1 and plan.is_consul:
+        # Consul leaves standard input alone, which may be the list of a `while read` loop.
+        if reason := _describe_emptying(client, plan.operands[0]):
+            return fail(f"kv {subject}", reason, PRECONDITION_FAILED)
+        value = b""
     elif len(plan.operands) == 1 and sys.stdin.isatty():
         return fail("put", "missing VALUE; pass '-' to type it and end with Ctrl-D", USAGE)
     else:
@@ -207,6 +212,17 @@ def put(client: Client, plan: RunSubcommand) -> int:
     if (reason := _write(client, plan, value)) is not None:
         return fail(subject, Effect.NONE.explain(reason, "written"), PRECONDITION_FAILED)
     return print_ok()
+
+
+def _describe_emptying(client: Client, name: str) -> str | None:
+    """Return why an implied empty value must not be written, or None if it replaces nothing."""
+    key, shown = os.fsencode(name), shlex.quote(printable(name, 200))
+    if internal.read_permission(client)(key) and not client.get(key):
+        return None
+    reason = Effect.NONE.explain("no VALUE was given, so any old value would be lost", "written")
+    return (
+        f"{reason}; use kv put {shown} - to read standard input, or kv put {shown} '' to empty it"
+    )
 
 
 def _describe_empty_input(plan: RunSubcommand) -> str:

@@ -102,15 +102,6 @@ def test_the_prefix_applies_to_deletions_and_keys_with_a_ttl(anchor, client, app
     assert client.entry(f"{app}t").expires
 
 
-@pytest.mark.usefixtures("before")
-def test_prune_spares_the_keys_of_skipped_links(anchor, client, app, config):
-    client.put(f"{app}out/k", "1")
-    (config / "extra").symlink_to(__file__), (config / "out").symlink_to(config.parent)
-    result = anchor("import", config, "--prefix", app, "--prune", "--yes")
-    assert {b"extra", b"out/k"} <= state(client, app).keys()
-    assert "extra was skipped" in result.err
-
-
 def test_prune_rejects_an_export_that_has_the_prefix(anchor, client, app, tmp_path, before):
     (file := tmp_path / "export").write_text(f'{{"key":"{app}same","value":"1"}}\n')
     result = anchor("import", file, "--prefix", app, "--prune", "--yes")
