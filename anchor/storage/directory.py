@@ -45,7 +45,7 @@ from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.state.database import RocksState
 from anchor.storage.torn_tails import discard_torn_tails
 from anchor.system.failpoints import point
-from anchor.system.file_status import exists
+from anchor.system.file_status import exists, glob, rglob
 from anchor.system.fsync import sync_ancestors, sync_directory
 
 if TYPE_CHECKING:
@@ -325,8 +325,8 @@ class DataDirectory:
 
     def unused_files(self) -> set[Path]:
         """Return the other data files, and the generations that are not live. Blocking."""
-        tables = {*self.state.path.glob("*.sst"), *self._database.path.glob("*.sst")}
-        tables.update(self.state.path.glob(f"*{BLOB_SUFFIX}"))
+        tables = {*glob(self.state.path, "*.sst"), *glob(self._database.path, "*.sst")}
+        tables.update(glob(self.state.path, f"*{BLOB_SUFFIX}"))
         generations = set((self.path / STATE).iterdir()) - {self.state.path}
         return (tables - self.live_tables()) | generations
 
@@ -484,7 +484,7 @@ class DataDirectory:
             return False
         if not inspection.is_empty(self.path / RAFT_DATABASE):
             raise CorruptionError(mark_path, "is damaged" if has_mark else "is missing")
-        if any((self.path / STATE).rglob("*.sst")):
+        if rglob(self.path / STATE, "*.sst"):
             raise CorruptionError(self.path / RAFT_DATABASE, "is missing")
         return True
 
