@@ -29,7 +29,7 @@ from anchor.client.errors import (
 )
 from anchor.client.history.reader import log_reader
 from anchor.client.http.responses import is_transient
-from anchor.conventions.files import MAX_FILE_BYTES, MAX_WRITTEN_BYTES, check_size, read_bytes
+from anchor.conventions.files import MAX_FILE_BYTES, MAX_WRITTEN_BYTES, read_bytes
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration
 
@@ -43,7 +43,8 @@ MAX_VERSIONS = 1000  # that a search of the history reads
 RESPONSE_SECONDS = 3.0  # for which a program that has a fallback waits for the cluster
 SURVIVOR_SECONDS = 7.0  # to find a node, if each of four silent ones takes 1.5 s
 FROM_SURVIVOR = "no leader responds, so the keys are those of one node, at revision {}"
-_START, _START_BYTES = re.compile(rb'\{"revision": \d+, "(prefixes|probation)": '), 64
+_START = re.compile(rb'\{("revision": \d+, )?"(prefixes|probation|keep_case)": ')
+_START_BYTES = 64
 
 
 def is_denied(error: Exception) -> bool:
@@ -166,9 +167,9 @@ class CacheFile:
 
         if self.path.exists() and not self.path.is_file():
             raise CacheError(f"{self.path} is not a regular file")
-        with contextlib.suppress(FileNotFoundError):  # A file that was named by mistake stays.
-            if (size_bytes := self.path.stat().st_size) > MAX_FILE_BYTES:
-                check_size(size_bytes, self._limit_bytes(), self.path)
+        with contextlib.suppress(FileNotFoundError):
+            if self._is_other_file():
+                raise CacheError(f"{self.path} is not a cache; remove it, or name another file")
         fields = {"revision": revision, **fields, "prefixes": self._prefix_names()}
         fields[self.section] = {_text(name): _text(value) for name, value in values.items()}
         descriptor, temporary = tempfile.mkstemp(prefix=".anchor-", dir=self.path.parent)
@@ -183,9 +184,13 @@ class CacheFile:
 
     def _limit_bytes(self) -> int:
         """Only a file that starts like a cache may be large, so a wrong one is never loaded."""
+        return MAX_FILE_BYTES if self._is_other_file() else MAX_WRITTEN_BYTES
+
+    def _is_other_file(self) -> bool:
+        """Return whether the file has content that no release has written as a cache."""
         with self.path.open("rb") as file:
-            is_cache = _START.match(file.read(_START_BYTES))
-        return MAX_WRITTEN_BYTES if is_cache else MAX_FILE_BYTES
+            start = file.read(_START_BYTES)
+        return bool(start) and not _START.match(start)
 
     def _prefix_names(self) -> list[str]:
         # ``os.fsdecode`` does the same, except that it rejects arbitrary bytes on Windows.
