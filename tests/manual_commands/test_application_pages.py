@@ -39,7 +39,7 @@ def test_delivery(page, shell, admin):
     page.replay("Setting environment variables")
     page.replay("Writing a template")
     page.omit("Releasing code and settings together")  # It needs releases in /opt.
-    page.omit("Rotating a database password")  # It needs PostgreSQL.
+    page.omit("Rotating a database password")  # test_password_rotation.py runs it
     shell.run("mkdir -p var/lib/shop etc/shop")
     shell.script("server", f'echo "pool $POOL"; exec python3 {SERVER} 127.0.0.1:8080')
     shell.script("restart-and-probe.sh", "! grep -q bad shop.yaml")

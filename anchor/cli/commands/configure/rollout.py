@@ -64,8 +64,8 @@ def run(client: Client, plan: RunSubcommand) -> int:
         count = delete_failures(client, root_of(name))
         print_note(f"cleared {counted(count, 'failure')}" if count else "no attempt has failed")
     survey, min_hosts = Survey(client, root_of(name)), plan.options.get("min-hosts", 1)
-    hosts = _await_outcome(survey, min_hosts, clock() + (plan.seconds("wait") or 0))
-    state, vanished = state_of(hosts, min_hosts), survey.vanished_hosts()
+    state = _await_outcome(survey, min_hosts, plan)
+    hosts, vanished = survey.snapshot.hosts, survey.vanished_hosts()
     snapshot, obstacle = survey.snapshot, survey.snapshot.obstacle
     cause = survey.cause_of(obstacle) if obstacle else None
     shown = snapshot.with_last_changes(survey.history)
@@ -94,11 +94,23 @@ def run(client: Client, plan: RunSubcommand) -> int:
     return code
 
 
-def _await_outcome(survey: Survey, min_hosts: int, deadline: float) -> list[Status]:
+def _await_outcome(survey: Survey, min_hosts: int, plan: RunSubcommand) -> str:
+    """Return the rollout's state once it is no longer ``WAITING``, or the time is over."""
+
+    def read() -> tuple[str, bool]:
+        now = int(time.time())  # before the read, so that a later crash cannot count any more
+        state = state_of(survey.read(), min_hosts)
+        is_awaited = state == CURRENT and "--probation" in plan.switches
+        return (WAITING, True) if is_awaited and survey.is_in_probation(now) else (state, False)
+
+    deadline, is_announced = clock() + (plan.seconds("wait") or 0), False
     while True:
-        hosts = retry(survey.read, _is_retryable, until=deadline)
-        if clock() >= deadline or state_of(hosts, min_hosts) != WAITING:
-            return hosts
+        state, is_in_probation = retry(read, _is_retryable, until=deadline)
+        if clock() >= deadline or state != WAITING:
+            return state
+        if is_in_probation and not is_announced:
+            print_note("all hosts have the change; waiting for the end of its probation")
+            is_announced = True
         time.sleep(_POLL_SECONDS)
 
 
@@ -157,6 +169,8 @@ def _no_hosts(client: Client, name: str) -> str:
 
 
 def _shortfalls(hosts: Sequence[Status], min_hosts: int) -> Iterator[str]:
+    if state_of(hosts, min_hosts) == CURRENT:
+        yield "the change is still in probation, so a crashed server may return to earlier keys"
     if len(hosts) < min_hosts:
         yield f"found {counted(len(hosts), 'host')}, but --min-hosts is {min_hosts}"
     if behind := [each.host for each in hosts if each.state not in {CURRENT, UNHEALTHY}]:
@@ -205,6 +219,8 @@ def _check(line: CommandLine) -> Iterator[str]:
         yield "rollout: --wait and --retry need a NAME; 'rollout' lists the names"
     if "min-hosts" in options and "wait" not in options:
         yield "rollout: --min-hosts needs --wait; use --wait 0 to check once"
+    if "--probation" in line.flags.switches and "wait" not in options:
+        yield "rollout: --probation needs --wait; use --wait 0 to check once"
 
 
 SUBCOMMANDS = {
@@ -229,7 +245,11 @@ SUBCOMMANDS = {
             Option("min-hosts", "N", value_types.integer(1, 1_000_000), OWN,
                    "with --wait, also wait until at least this many hosts are running"),
         ),
-        switches=(switch("retry", "try a failed change again; needs write access to NAME/"),),
+        switches=(
+            switch("probation", "with --wait, also wait until a server that crashes no longer "
+                   "returns to earlier keys"),
+            switch("retry", "try a failed change again; needs write access to NAME/"),
+        ),
         check=_check,
     ),
 }  # fmt: skip

@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import time
 from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
@@ -18,7 +19,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.remote.routes import fetch
 from anchor.client import Client
-from anchor.conventions.rollouts import Attempt, Status, Version, encode, proven_key
+from anchor.conventions.rollouts import Attempt, Probation, Status, Version, encode, proven_key
 from anchor.tui.model.services import read_overview
 from tests.support.cluster.processes import running_cluster
 
@@ -97,7 +98,9 @@ def anchor(url, capsys, monkeypatch):
 
     def run(*words, pauses=()):
         pending = list(pauses)
-        monkeypatch.setattr(rollout, "time", SimpleNamespace(sleep=lambda _: pending.pop(0)()))
+        monkeypatch.setattr(
+            rollout, "time", SimpleNamespace(sleep=lambda _: pending.pop(0)(), time=time.time)
+        )
         plan = parse_command_line([*map(str, words)], {"ANCHOR_ENDPOINTS": url}, "anchor")
         code, output = dispatch.run(plan), capsys.readouterr()
         assert not pending
@@ -220,6 +223,31 @@ def test_wait_counts_hosts_and_reads_values_only_after_a_change(anchor, records,
     assert (result.code, len(reads)) == (0, 4)
     revisions = {each["revision"] for each in json.loads(result.out)["hosts"]}
     assert revisions == {records.client.entry(records.app + "v").mod_revision}
+
+
+@pytest.mark.parametrize(
+    ("stage", "seconds_left", "is_of_running_host", "code"),
+    [
+        ("watched", 300, True, 1),
+        ("watched", -1, True, 0),
+        ("suspect", 900, True, 1),
+        ("suspect", 900, False, 1),  # The host that has crashed is not back yet.
+        ("suspect", -1, True, 0),
+        ("blamed", -1, True, 1),
+        ("blamed", -1, False, 0),
+    ],
+)
+def test_probation_is_awaited_while_a_server_can_return_to_earlier_keys(
+    anchor, records, stage, seconds_left, is_of_running_host, code
+):
+    records.status("a", "current")
+    keys = records.keys().digests if is_of_running_host else {"other/": "0"}
+    end = int(time.time()) + seconds_left
+    records.write(f"proven/probation-{ID}", Probation(keys, stage=stage, end=end))
+    assert anchor("rollout", records.name, "--wait=0").code == 0
+    result = anchor("rollout", records.name, "--wait=0", "--probation", "--json")
+    assert (result.code, "--wait expired: the change is still in" in result.err) == (code, code)
+    assert json.loads(result.out)["state"] == ("waiting" if code else "current")
 
 
 def test_wait_mentions_a_host_whose_session_ends(anchor, records):
