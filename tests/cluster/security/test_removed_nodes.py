@@ -48,7 +48,7 @@ def await_rejection(cluster: Cluster, node: NodeProcess, *flags: str) -> None:
     node.start_command([*node.command_line(), *flags])
     step = f"member add node3 {node.address}"
     eventually("it is rejected", lambda: step in node.log_path.read_text())
-    assert [each["id"] for each in members(cluster.nodes[0])["members"]] == ["node1", "node2"]
+    assert "node3" not in [each["id"] for each in members(cluster.nodes[0])["members"]]
 
 
 def test_a_removed_node_needs_member_add(certificates: Path) -> None:
@@ -73,12 +73,21 @@ def test_a_removed_node_needs_member_add(certificates: Path) -> None:
         cluster.wait_until_healthy()
 
 
-def test_a_node_that_a_new_member_list_drops_needs_member_add(certificates: Path) -> None:
+def test_a_node_that_a_member_list_drops_stays_out_even_after_a_recovery(
+    certificates: Path,
+) -> None:
     with running_secure_cluster(certificates, 3) as cluster:
         first, second, third = cluster.nodes
         body = json.dumps([{"id": each.node_id, "addr": each.address} for each in (first, second)])
         assert third.request("POST", "/members", body.encode())[0] == 200
+        assert first.request("PUT", "/kv/k", b"x")[0] == 200  # so it has applied the removal
         third.lose_disk()
+        second.kill()
+        first.stop()
+        survivor = f"--dir={first.directory}", f"--members=node1={first.address}"
+        done = run_subcommand(None, "recover", *survivor, "--yes")
+        assert done.returncode == 0, done.stderr
+        first.start()
         await_rejection(cluster, third)
 
 
