@@ -25,7 +25,7 @@ from weakref import WeakSet
 from anchor.conventions.bounded_cache import BoundedCache
 from anchor.conventions.points import format_time
 from anchor.security.issuers import Claims, Rejection, is_jwt
-from anchor.security.permissions import ALL_PERMISSIONS, Permissions
+from anchor.security.permissions import ALL_PERMISSIONS, Permissions, combine_permissions
 from anchor.security.token_usage import TokenUsage
 from anchor.security.users import Accounts, hash_token, token_id
 
@@ -185,6 +185,7 @@ class Caller:
     identity: bytes = b""  # see ``Accounts.identity_of``
     version: int = -1
     permissions: Permissions | None = None
+    grants: list[Permissions] | None = None  # from which ``set_grants`` has combined them
     reads: tuple[bytes, ...] = ()
     writes: tuple[bytes, ...] = ()
     usage: TokenUsage | None = None
@@ -196,8 +197,17 @@ class Caller:
 
     def set_permissions(self, permissions: Permissions | None) -> None:
         """Set the permissions and the prefixes derived from them."""
-        self.permissions = permissions
+        self.permissions, self.grants = permissions, None
         self.reads, self.writes = ((), ()) if permissions is None else permissions.prefixes()
+
+    def set_grants(self, grants: list[Permissions]) -> None:
+        """Set the permissions to the union of these, or to None if there are none.
+
+        Each change of the access records refreshes all watching callers at once, and few differ.
+        """
+        if grants != self.grants:
+            self.set_permissions(combine_permissions(grants) if grants else None)
+            self.grants = grants
 
     def record_use(self, address: str) -> None:
         """Record a use of the token. The hot paths inline this, which saves a call."""
@@ -241,7 +251,7 @@ class AccessPolicy:
         """The decoded access records, reloaded if they have changed."""
         version = self.records.access_version
         if self._accounts.version != version:
-            self._accounts = Accounts.load(version, self.records.access())
+            self._accounts = self._accounts.updated(version, self.records.access())
             for token_hash in self.token_usage.keys() - self._accounts.tokens.keys():
                 del self.token_usage[token_hash]
         return self._accounts
@@ -326,7 +336,7 @@ class AccessPolicy:
             caller.set_permissions(ALL_PERMISSIONS if self.admits_anonymous else None)
             return
         caller.identity = accounts.identity_of(caller.name)
-        caller.set_permissions(accounts.permissions_of(caller.name))
+        caller.set_grants(accounts.grants_of(caller.name))
         if known_as and caller.permissions is None:
             caller.has_expired = True
             caller.revocation = _revocation(known_as, basis, caller.token_hash, accounts)
@@ -344,7 +354,7 @@ class AccessPolicy:
             from anchor.security.jwts import verify  # noqa: PLC0415 - only with an issuer
 
             result = verify(caller.token or b"", accounts)
-        permissions, revocation = None, ""
+        grants, revocation = [], ""
         if isinstance(result, Rejection):
             caller.name, caller.claims, caller.rejection = "", None, result
         else:
@@ -352,11 +362,11 @@ class AccessPolicy:
             caller.identity, caller.expires = accounts.identity_of_claims(result), result.expires
             if revocation := _jwt_revocation(result, accounts):
                 caller.rejection = Rejection(revocation)
-            elif permissions := accounts.permissions_of(*caller.users):
+            elif grants := accounts.grants_of(*caller.users):
                 self.expiring_callers.add(caller)
             else:
                 caller.rejection = Rejection(_missing_users(result))
-        caller.set_permissions(permissions)
+        caller.set_grants(grants)
         if caller.rejection and (was_known or revocation):
             caller.has_expired, caller.revocation = True, caller.rejection.reason
 

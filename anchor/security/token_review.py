@@ -70,13 +70,9 @@ def untrusted_tokens(accounts: Accounts, now: float) -> list[bytes]:
             return token.origin == BY_ANYBODY
         return accounts.is_auth_enabled or token.created < secure_since
 
-    def is_restricted(token_hash: bytes) -> bool:
-        permissions = accounts.permissions_of(tokens[token_hash].user)
-        return permissions is None or not permissions.administers
-
     hashes = [
         token_hash
         for token_hash, token in tokens.items()
         if token_hash not in registered and is_untrusted(token) and not token.has_expired(now)
     ]
-    return sorted(hashes, key=is_restricted)
+    return sorted(hashes, key=lambda each: tokens[each].user not in accounts.administrators)

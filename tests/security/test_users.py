@@ -106,3 +106,28 @@ def test_an_unreadable_record_does_not_affect_other_users(record: bytes) -> None
     assert accounts.permissions_of("v") in {None, Permissions()}
     assert not accounts.tokens
     assert accounts.login_user(b"login_v:x") == ""
+
+
+_VALUES = {
+    b"user/a": [User(roles=("r",)).encode(), User(password="x").encode()],  # noqa: S106
+    b"user/b": [User().encode()],
+    b"role/r": [encode_role(ALL_PERMISSIONS), encode_role(Permissions())],
+    b"token/00": [Token("a").encode(), Token("b").encode()],
+    b"token/01": [Token("a").encode()],
+    b"entered/00": [b"{}"],
+    b"issuer/i": [b'{"url":"https://a","audiences":["x"],"name_claim":"sub"}'],
+    b"~keys/i": [b'{"keys":[{}]}'],
+    b"~logins": [b'{"keys":["00"],"since":1}'],
+}
+_RECORDS = st.fixed_dictionaries(
+    {}, optional={name: st.sampled_from([*each, b"?", b""]) for name, each in _VALUES.items()}
+)
+
+
+@given(_RECORDS, _RECORDS)
+def test_updating_equals_loading_and_leaves_the_earlier_accounts_alone(first, second) -> None:
+    before = Accounts.load(1, first)
+    after, expected = before.updated(2, second), Accounts.load(2, second)
+    assert after == expected
+    assert ([*after.users], [*after.tokens]) == (sorted(after.users), sorted(after.tokens))
+    assert before == Accounts.load(1, first)

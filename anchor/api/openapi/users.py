@@ -138,9 +138,10 @@ PATHS = {
         ),
         "post": operation(
             "changeUser",
-            "Grant and revoke permissions. This creates the user if necessary. A grant must be "
-            "revoked exactly as it was given. The field `grant` also unblocks the name.",
-            {200: response("The changed user.", _USER), **_LAST}
+            "Grant and revoke permissions. This creates the user if necessary, unless it only "
+            "revokes. A grant must be revoked exactly as it was given, and the user keeps what its "
+            "`roles` allow. The field `grant` also unblocks the name.",
+            {200: response("The changed user.", _USER), **_UNKNOWN, **_LAST}
             | common.BODY_ERRORS
             | common.WRITE_ERRORS,
             (_NAME,),

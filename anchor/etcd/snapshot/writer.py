@@ -70,7 +70,9 @@ class SnapshotWriter:
         # If the history lacks the current revision, that is compacted too. etcd then starts at the
         # next one, and a watcher gets an error instead of missing a deletion.
         compacted = self._machine.revision + (not self._has_last_changes)
-        accounts = Accounts.load(self._machine.access_version, self._machine.access())
+        accounts = Accounts.load(
+            self._machine.access_version, self._machine.access(), self._state.maybe_yield
+        )
         self._small_buckets = {
             **{name: [] for name in (b"alarm", b"cluster", b"members", b"members_removed")},
             **auth_buckets(accounts, self._state.maybe_yield),
