@@ -11,6 +11,7 @@ import gevent
 from anchor.conventions.protocols import NEWEST_PROTOCOL
 from anchor.diagnostics.disk_probe import DiskProbe
 from anchor.event_loop import internal_errors
+from anchor.event_loop.yielding import Yielder
 from anchor.node.monitoring.timeout_advice import ADVISED_ROUND_TRIPS
 from anchor.raft import LogError
 from anchor.security.names import CA_KEY_FILE
@@ -49,6 +50,7 @@ class Reporter:
         self._credentials = credentials
         self._launch = launch
         self._probe: DiskProbe | None = None
+        self._accounts = Accounts()  # as of the last report
 
     def __call__(self, _parameters: object) -> dict[str, object]:
         node, settings = self._node, self._settings
@@ -105,7 +107,9 @@ class Reporter:
     def _tokens(self) -> dict[str, object] | None:
         """Return the tokens that need attention, or None if this node ignores tokens."""
         records, now = self._node.state.access_records, time.time()
-        accounts = Accounts.load(records.access_version, records.access())
+        accounts = self._accounts = self._accounts.updated(
+            records.access_version, records.access(), Yielder().maybe_yield
+        )
         if self._credentials is None and not accounts.is_auth_enabled:
             return None
 

@@ -42,7 +42,8 @@ def steps_of_requests(count: int) -> dict[str, list[int]]:
 
 
 @pytest.mark.parametrize(
-    "count", [pytest.param(500, marks=pytest.mark.costly), pytest.param(5000, marks=pytest.mark.extended)]
+    "count",
+    [pytest.param(500, marks=pytest.mark.costly), pytest.param(5000, marks=pytest.mark.extended)],
 )
 def test_every_request_has_short_steps_and_linear_work(count, monkeypatch):
     monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0)  # so that no clock ends a step
