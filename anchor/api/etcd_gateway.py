@@ -109,15 +109,17 @@ class UnaryGateway:
         self._meter = meter
         self._error_response = error_response
 
-    def handle(self, path: str, read_body: Callable[[], bytes]) -> Response | StreamedResponse:
-        """Serve a request for a path below ``/v3/``. Never raises."""
+    def handle(
+        self, path: str, read_body: Callable[[], bytes], **options: bool
+    ) -> Response | StreamedResponse:
+        """Serve a request for a path below ``/v3/``, with options for its method. Never raises."""
         name, request, request_bytes = "", None, 0
         try:
             kind, name, _ = PATHS[path]
             body = read_body()
             request, request_bytes = parse_request(kind, body), len(body)
             del body  # The call may wait for a long time.
-            response = getattr(self._service, name)(request)
+            response = getattr(self._service, name)(request, **options)
             if isinstance(response, LargeResponse):
                 count = partial(self.count, name, request, request_bytes)
                 chunks = MeasuredStream(encode_large_response(response), count)
@@ -183,6 +185,9 @@ class GatewayHandler:
             raise GatewayError(error, encode_error) from None
         if method.name in WAITING_METHODS:
             send(self._wait(call, req), resp)
+            return
+        if method.name == "authenticate" and req.get_param("revocable") == "true":
+            send(self._unary.handle(call, lambda: _body_of(req), is_revocable=True), resp)
             return
         if not method.is_streaming:
             send(self._unary.handle(call, lambda: _body_of(req)), resp)

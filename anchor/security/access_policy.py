@@ -339,7 +339,7 @@ class AccessPolicy:
         caller.set_grants(accounts.grants_of(caller.name))
         if known_as and caller.permissions is None:
             caller.has_expired = True
-            caller.revocation = _revocation(known_as, basis, caller.token_hash, accounts)
+            caller.revocation = _revocation(known_as, basis, caller, accounts)
 
     def _usage_of(self, token_hash: bytes) -> TokenUsage | None:
         if not self.accounts.token_user(token_hash):
@@ -420,14 +420,16 @@ def _certificate_revocation(user: CertificateUser, accounts: Accounts) -> str:
 
 
 def _revocation(
-    name: str, login_basis: tuple[str, bytes] | None, token_hash: bytes, accounts: Accounts
+    name: str, login_basis: tuple[str, bytes] | None, caller: Caller, accounts: Accounts
 ) -> str:
     """Return why credentials that were valid for this user no longer are."""
     if name not in accounts.users:
         return f"the user {name} was removed"
     if login_basis is None:
-        cause = "has expired" if token_hash in accounts.tokens else "was revoked"
-        return f"the token {token_id(token_hash)} {cause}"
+        cause = "has expired" if caller.token_hash in accounts.tokens else "was revoked"
+        return f"the token {token_id(caller.token_hash)} {cause}"
+    if accounts.has_logged_out(name, caller.token or b""):
+        return f"the user {name} has logged out; log in again"
     password_hash, _ = login_basis
     if password_hash != accounts.users[name].password:
         return f"the password of the user {name} was changed; log in with the new one"
@@ -440,6 +442,9 @@ def _login_user(caller: Caller, accounts: Accounts) -> str:
         caller.login = name, accounts.login_basis(name)
     elif caller.login is not None:
         caller.has_expired = True
-        if accounts.login_basis(caller.login[0]) != caller.login[1]:
+        name, basis = caller.login
+        if accounts.login_basis(name) != basis or accounts.has_logged_out(
+            name, caller.token or b""
+        ):
             caller.login = None
     return "" if caller.login is None else caller.login[0]

@@ -3,7 +3,9 @@
 A user who was restored from an etcd snapshot keeps etcd's bcrypt hash until the password changes.
 
 A login token is valid for one to two days and is not stored. It is an HMAC of the user name and
-password hash under a key that all members share and rotate daily.
+password hash under a key that all members share and rotate daily. All logins of a user
+share it, except a *revocable* one. That token is derived from the shared one and a nonce, and the
+cluster stores the nonce when the user logs out.
 """
 
 from __future__ import annotations
@@ -12,17 +14,13 @@ import hashlib
 import hmac
 import re
 import secrets
-from typing import TYPE_CHECKING
 
 from anchor.security.names import escape_name
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
 
 LOGIN_PREFIX = b"login_"
 _COST, _BLOCKS, _PARALLEL = 1 << 14, 8, 1  # 16 MiB and about 50 ms
 _SALT_BYTES = 16
+_REVOCABLE_TOKEN = re.compile(rb"[^:]+:([0-9a-f]{32})[0-9a-f]{64}")
 
 MAX_BCRYPT_COST = 14  # about 1 s per login; etcd's default of 10 takes as long as scrypt
 _BCRYPT_HASH = re.compile(r"\$2[aby]\$([0-9]{2})\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
@@ -69,8 +67,18 @@ def login_token(name: str, password_hash: str, key: bytes) -> bytes:
     return LOGIN_PREFIX + f"{escape_name(name)}:{digest}".encode()
 
 
-def is_login_token(token: bytes, name: str, password_hash: str, keys: Iterable[bytes]) -> bool:
-    """Return whether this is the user's login token under one of these keys."""
-    return bool(password_hash) and any(
-        hmac.compare_digest(token, login_token(name, password_hash, key)) for key in keys
-    )
+def new_nonce(access_version: int) -> str:
+    """Return the nonce for a revocable login. It sorts after those of earlier versions."""
+    return f"{access_version:016x}{secrets.token_hex(8)}"
+
+
+def revocable_token(shared_token: bytes, nonce: str, identity: bytes) -> bytes:
+    """Return the token of one login, which reveals nothing of the shared token."""
+    digest = hmac.digest(shared_token, nonce.encode() + identity, "sha256").hex()
+    return shared_token.partition(b":")[0] + f":{nonce}{digest}".encode()
+
+
+def nonce_of(token: bytes) -> str:
+    """Return the nonce of a revocable login's token, or "" for any other token."""
+    match = _REVOCABLE_TOKEN.fullmatch(token)
+    return match[1].decode() if match else ""

@@ -9,6 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.console.clusters import cluster_with_tokens
+from tests.support.cluster.passwords import log_in as log_in_with_password
 from tests.support.cluster.processes import running_cluster
 from tests.support.cluster.secure import new_token
 from tests.support.console.tabs import log_in, origin
@@ -35,6 +36,15 @@ def test_a_password_logs_in_after_auth_enable(tabs, tmp_path):
         expect(page.get_by_role("alert")).to_contain_text("password is wrong")
         log_in(page, "pw")
         expect(navigation(page)).to_contain_text(["Keys"])
+        token = page.evaluate("sessionStorage.getItem('anchor.token')")
+        copy = {"Authorization": f"Bearer {token}"}
+        assert node.request("GET", "/members", headers=copy)[0] == 200
+        page.get_by_role("button", name="Log out").click()
+        expect(page.get_by_role("heading", name="Log in")).to_be_visible()
+        expect(page.locator(".login-message")).to_be_empty()
+        assert node.request("GET", "/members", headers=copy)[0] == 401
+
+        log_in(page, log_in_with_password(node, "root"))  # the token that etcd's clients share
         page.get_by_role("button", name="Log out").click()
         expect(
             page.get_by_text("a copy of its token would work for up to two days")

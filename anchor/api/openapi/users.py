@@ -1,4 +1,4 @@
-"""Describes ``/whoami``, ``/users`` and ``/tokens``."""
+"""Describes ``/whoami``, ``/logout``, ``/users`` and ``/tokens``."""
 
 from __future__ import annotations
 
@@ -106,6 +106,18 @@ PATHS = {
                 ),
                 401: problem("`unauthenticated`: the credentials are invalid.", "WWW-Authenticate"),
                 **common.CLUSTER_ERRORS,
+            },
+        )
+    },
+    "/logout": {
+        "post": operation(
+            "logOut",
+            "End the caller's password login. Its token must be from "
+            "`POST /v3/auth/authenticate?revocable=true`, because other logins share a token.",
+            {
+                200: done("The token is revoked."),
+                400: problem("`bad_request`: the token is not that of a revocable login."),
+                **common.WRITE_ERRORS,
             },
         )
     },

@@ -47,6 +47,7 @@ OTHER_ROUTES = {
     "/users/{name}/block",
     "/v2/{path:path}", "/v3/{call:path}", "/v3beta/{call:path}", "/txn", "/issuers",
     "/issuers/{name}",
+    "/logout",
 }  # fmt: skip
 """The routes that return no values, or only if the request's body asks for them."""
 

@@ -148,6 +148,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("GET", "/slow", "", {}, {*STATE}),
     ("POST", "/bench", '{"prefix":"app/","dry_run":true}', {}, {*SENDERS}),
     ("GET", "/whoami", "", {}, {*KNOWN, None}),
+    ("POST", "/logout", "", {}, {*KNOWN}),
     ("GET", "/events", "", {}, {*STATE}),
     ("GET", "/metrics", "", {}, {*STATE}),
     ("POST", "/join", '{"id":"a","addr":"h:1"}', {}, {*ADMINS}),

@@ -3,7 +3,7 @@
 // The token is kept in sessionStorage, so it survives a reload but belongs to this tab only.
 // Behind a proxy such as oauth2-proxy the tab has no token: the proxy adds a JWT to each request.
 
-import { ApiError, apiEvents, getJson, requestJson, setToken } from "../lib/api.js";
+import { ApiError, apiEvents, getJson, request, requestJson, setToken } from "../lib/api.js";
 import { poll } from "../lib/schedule.js";
 import { userFrom } from "../lib/user.js";
 import { readItem, writeItem } from "./storage.js";
@@ -11,7 +11,7 @@ import { readItem, writeItem } from "./storage.js";
 const TOKEN_ITEM = "anchor.token";
 const INTERVAL_MS = 2000;
 const TIMEOUT_MS = 5000;
-const PASSWORD_LOGIN = /^(plain_)?login_/; // All logins of a user share this token.
+const PASSWORD_LOGIN = /^(plain_)?login_/;
 const STILL_VALID = "This tab has forgotten your login, but a copy of its token would work for " +
   "up to two days. To revoke it, change the password.";
 
@@ -33,6 +33,7 @@ export class Session {
   #checks;
   #isChecking = false;
   #isPasswordLogin = false;
+  #isLoggingOut = false;
 
   constructor(onChange) {
     this.#onChange = onChange;
@@ -56,12 +57,23 @@ export class Session {
 
   /** Exchange a password for a token, and log in with it. Throws an ApiError. */
   async logInAs(name, password) {
-    const login = await requestJson("POST", "/v3/auth/authenticate", { json: { name, password } });
+    const options = { json: { name, password }, query: { revocable: "true" } };
+    const login = await requestJson("POST", "/v3/auth/authenticate", options);
     await this.logIn(login.token);
   }
 
-  /** Forget the token, and everything that it gave access to. */
-  logOut(reason = this.#isPasswordLogin ? STILL_VALID : "") {
+  /** Revoke a password login. Forget the token, and everything that it gave access to. */
+  async logOut() {
+    if (this.#isLoggingOut) return;
+    let reason = "";
+    if (this.#isPasswordLogin) {
+      writeItem("sessionStorage", TOKEN_ITEM, ""); // in case the tab is closed during the request
+      this.#isLoggingOut = true;
+      await request("POST", "/logout", { timeoutMs: TIMEOUT_MS }).catch((error) => {
+        if (error.status !== 401) reason = STILL_VALID;
+      });
+      this.#isLoggingOut = false;
+    }
     this.#switchUser("", null, reason);
   }
 
@@ -98,7 +110,8 @@ export class Session {
   #failed(error) {
     this.failure = error.status === 401 ? null : error;
     if (error.status === 401 && this.hasToken) {
-      this.logOut("Your token was revoked or has expired. Log in again.");
+      const reason = "Your token was revoked or has expired. Log in again.";
+      if (!this.#isLoggingOut) this.#switchUser("", null, reason);
       return;
     }
     if (error.status === 401) this.user = null;
