@@ -26,7 +26,7 @@ fullnameOverride: ""         # names them NAME
 # ignored.
 enabled: true
 
-# Node flags without the dashes (`anchor.pyz help flags`), such as {quota-bytes: 4GiB}. A change
+# Node flags without the dashes (`anchor.pyz help flags`), such as {quota-bytes: 2GiB}. A change
 # causes a rolling restart.
 settings: {}
 
@@ -44,12 +44,13 @@ certificates:
   issuer: {}                 # a cert-manager issuer, such as {kind: ClusterIssuer, name: NAME}
   tlsSecret: ""              # any Secret with tls.crt, tls.key and ca.crt
   adminSecret: ""            # with issuer or tlsSecret: your own admin.token and admin.hash; required for Argo CD
+  rotationStep: 0            # 1, 2 and 3 in turn replace the chart's own CA; see `help reference-kubernetes`
 
 # The cluster's DNS domain, for the fully qualified names in the certificates.
 clusterDomain: cluster.local
 
 volume:
-  size: 8Gi                  # cannot be changed through the chart later
+  size: 8Gi                  # enough for 2 GiB of data; cannot be changed through the chart later
   storageClass: ""           # the cluster's default
   accessModes: [ReadWriteOnce]
 

@@ -603,6 +603,7 @@ INVALID_VALUES: dict[str, dict[str, object]] = {
     "settings.id: the chart sets --id itself": {"settings": {"id": "x"}},
     "the chart sets --insecure itself": {"settings": {"insecure": True}},
     "secure-mode=strict: requires secure=true": {"settings": {"secure-mode": "strict"}},
+    "applies only to the chart's own CA": {"certificates": {"secret": "own", "rotationStep": 1}},
     "set witness.location instead": {"settings": {"witness": "s3://bucket/a"}},
     "at '/witness/location'": {"witness": {"location": "bucket/a"}},
     "a directory needs witness.volume": {"witness": {"location": "/data/witness"}},

@@ -52,6 +52,29 @@ def test_an_upgrade_renews_the_certificate_under_load(kubernetes: Kubernetes) ->
     }
 
 
+@pytest.mark.long
+def test_upgrades_rotate_the_ca_of_running_pods(kubernetes: Kubernetes) -> None:
+    """The test's kubelet updates a pod's files only at its start, so each step restarts them."""
+
+    def trusted() -> list[x509.Certificate]:
+        data = kubernetes.get("secret/anchor-secure")["data"]
+        return x509.load_pem_x509_certificates(b64decode(data["ca.crt"]))
+
+    kubernetes.install(secure=True)
+    states = [trusted()]
+    for step in 1, 2, 3:
+        kubernetes.upgrade("--reuse-values", certificates={"rotationStep": step})
+        kubernetes.kubectl("rollout", "restart", "statefulset/anchor")
+        kubernetes.wait_until_ready()
+        states.append(trusted())
+    old, new = states[1]
+    assert states == [[old], [old, new], [old, new], [new]]
+    assert not any("unknown CA" in kubernetes.logs(pod) for pod in PODS)
+    with kubernetes.clients():
+        kubernetes.upgrade("--reuse-values")
+    assert trusted() == [new]
+
+
 def test_the_chart_does_not_overwrite_a_foreign_secret(kubernetes: Kubernetes) -> None:
     kubernetes.kubectl("create", "secret", "generic", "anchor-secure", "--from-literal=ca.crt=")
     # Helm would wait for all retries of the job.

@@ -1,7 +1,7 @@
 """Issues or renews the certificate that all nodes share, and stores it in a Secret.
 
-A job of the chart runs ``certify.py API ACCOUNT NAMESPACE SECRET HOST,...``. ACCOUNT is the
-directory with the pod's service account token and CA certificate.
+A job of the chart runs ``certify.py API ACCOUNT NAMESPACE SECRET HOST,... [STEP]``. ACCOUNT is the
+directory with the pod's service account token and CA certificate. STEP is for ``secure rotate``.
 """
 
 from __future__ import annotations
@@ -22,15 +22,21 @@ FILES = {  # the path that `anchor secure` uses for each key of the Secret
     **{name: DIRECTORY / name for name in CA_FILES},
     **{name: DIRECTORY / "any-node" / name for name in ("node.crt", "node.key")},
 }
+ROTATION_STEP = "anchor/rotation-step"  # an annotation of the Secret
 
 
-def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
+def main(api: str, account: str, namespace: str, name: str, hosts: str, step: str = "") -> None:  # noqa: PLR0913, PLR0917 - the arguments
     """Renew the certificate if the Secret exists, and create both otherwise."""
     secrets = f"{api}/api/v1/namespaces/{namespace}/secrets"
     secret = call_api(account, "GET", f"{secrets}/{name}")
+    record = {ROTATION_STEP: step} if step else {}
     if secret is None:
         run("new", "--any-node", hosts)
-        new = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}}
+        new = {
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "metadata": {"name": name, "annotations": record},
+        }
         call_api(account, "POST", secrets, {**new, "data": secret_data()})
         return
     if missing := FILES.keys() - secret.get("data", {}):
@@ -42,6 +48,11 @@ def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
     for key in CA_FILES:
         FILES[key].write_bytes(base64.b64decode(secret["data"][key]))
     run("add", "--any-node", hosts)  # `renew` would keep the previous names
+    annotations = secret["metadata"].setdefault("annotations", {})
+    # Later upgrades reuse the value. Steps 1 and 2 can be repeated, but step 3 ends the rotation.
+    if step and not step == annotations.get(ROTATION_STEP) == "3":
+        run("rotate", "--step", step)
+    annotations.update(record)
     call_api(account, "PUT", f"{secrets}/{name}", {**secret, "data": secret_data()})
 
 

@@ -31,6 +31,8 @@ subjects: [{kind: ServiceAccount, name: {{ $job }}, namespace: {{ .Release.Names
 {{- else }}
 {{ include "anchor.certifyJob" . | include "anchor.uniqueJob" }}
 {{- end }}
+{{- else if .Values.certificates.rotationStep }}
+{{- fail "certificates.rotationStep: applies only to the chart's own CA; rotate yours where its key is, and update its Secret" }}
 {{- end }}
 
 {{- define "anchor.certifyJob" }}
@@ -65,6 +67,9 @@ spec:
             - {{ .Release.Namespace }}
             - {{ include "anchor.certificatesSecret" . }}
             - {{ include "anchor.hosts" . | fromYamlArray | join "," | quote }}
+            {{- with .Values.certificates.rotationStep }}
+            - {{ quote . }}
+            {{- end }}
           env: [{name: HOME, value: /tmp}]
           volumeMounts: [{name: tmp, mountPath: /tmp}]
       volumes: [{name: tmp, emptyDir: {}}]
