@@ -13,7 +13,7 @@ from anchor.backup.replay.access import (
     replace_access,
     requires_tls_at_end,
 )
-from anchor.backup.replay.access_choice import chosen_for
+from anchor.backup.replay.access_choice import RISK, chosen_for
 from anchor.backup.replay.archive import UnusableError
 from anchor.backup.replay.rebuild import state_at
 from anchor.backup.restore import check_empty, restore_state
@@ -28,7 +28,7 @@ from anchor.security.users import TOKEN
 from anchor.storage.errors import translate_os
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from anchor.backup.file_format import BackupHeader
@@ -60,13 +60,26 @@ class Sequel:
     access: AccessChoice
     used_revision: int
     requires_tls: bool
+    is_complete: bool  # False if an unreadable object may have changed access
+    later_backups: Sequence[FullBackup]  # of the cluster that has the latest access records
 
 
 def read_sequel(archive: Archive, catalog: Catalog, backup: FullBackup) -> Sequel:
     """Read what the restore of this one backup must not undo."""
     archive.read_ordinary_revisions()
     access = read_access_after(archive, catalog, backup)
-    return Sequel(access, used_revision(archive, catalog), requires_tls_at_end(archive, access))
+    return Sequel(
+        access,
+        used_revision(archive, catalog),
+        requires_tls_at_end(archive, access),
+        is_complete=not any(each.endswith(RISK) for each in archive.warnings),
+        later_backups=latest_backups(archive, access),
+    )
+
+
+def latest_backups(archive: Archive, access: AccessChoice) -> Sequence[FullBackup]:
+    """Return the backups of the timeline that has the latest access records."""
+    return next(e.backups for e in archive.all_catalogs if e.cluster == access.latest_cluster)
 
 
 def restore_archive(

@@ -18,7 +18,7 @@ from anchor.backup.file_format import MAGIC, BackupReader
 from anchor.backup.locations import LocationError, age, open_location
 from anchor.backup.locations.backups import parse_backup_name
 from anchor.backup.locations.interface import CHUNK_BYTES
-from anchor.backup.replay.access_choice import changes_between
+from anchor.backup.replay.access_choice import CHOSEN_FOR, changes_between, chosen_for
 from anchor.backup.replay.archive import Archive
 from anchor.backup.replay.catalog import list_catalogs
 from anchor.backup.replay.downloads import RetryingLocation
@@ -26,11 +26,17 @@ from anchor.backup.replay.restore import read_sequel
 from anchor.backup.restore import InitialMember, restore
 from anchor.cli.archive import etcd_snapshot
 from anchor.cli.archive.unpacking import GZIP_MAGIC, ZIP_MAGIC, unpacked
-from anchor.cli.archive.users import choose_records
+from anchor.cli.archive.users import check_nothing_returns, choose_records
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import table
 from anchor.cli.terminal.progress import Progress
-from anchor.cli.terminal.streams import file_size, is_standard_output, open_input, open_output
+from anchor.cli.terminal.streams import (
+    SecretOutput,
+    file_size,
+    is_standard_output,
+    open_input,
+    open_output,
+)
 from anchor.client.download import open_download
 from anchor.client.http.connections import Request
 from anchor.conventions.text import counted, printable
@@ -45,6 +51,7 @@ if TYPE_CHECKING:
 
     from _typeshed import WriteableBuffer
 
+    from anchor.backup.replay.access_choice import Records
     from anchor.backup.replay.restore import Sequel
     from anchor.client import Client
     from anchor.settings import Settings
@@ -52,6 +59,8 @@ if TYPE_CHECKING:
 
 def save(client: Client, file: Path | str, consistency: str) -> None:
     """Download a backup. The file appears only if the backup is complete and valid."""
+    if is_standard_output(str(file)):
+        SecretOutput(may_be_log=False).protect()
     request = Request("GET", "/snapshot", headers={"X-Consistency": consistency})
     with (
         open_output(str(file)) as output,
@@ -94,6 +103,7 @@ def describe_or_restore(  # noqa: PLR0913 - the options of two subcommands
     as_json: bool,
     needs_hash: bool,
     sequel: Sequel | None,
+    users: str | None,
 ) -> None:
     """Restore a backup or an etcd snapshot for a node's ``settings``, or else describe it."""
     head = stream.read(HEAD_BYTES)
@@ -113,7 +123,7 @@ def describe_or_restore(  # noqa: PLR0913 - the options of two subcommands
         member = initial_member(settings)
         etcd_snapshot.restore(stream, file, settings, member, needs_hash=needs_hash)
     else:
-        _restore(read, file_size(stream), file, settings, sequel)
+        _restore(read, file_size(stream), file, settings, sequel, users)
 
 
 def _describe(
@@ -150,38 +160,50 @@ def _describe(
     print(table(("MEMBERS", listed), rows), end="", flush=True)
 
 
-def _restore(
+def _restore(  # noqa: PLR0913, PLR0917 - the backup, the node and the options
     read: Callable[[int], bytes],
     size_bytes: int | None,
     file: Path | str,
     settings: Settings,
     sequel: Sequel | None,
+    users: str | None,
 ) -> None:
-    member, revocations = initial_member(settings), {}
+    member, changes = initial_member(settings), {}
     if sequel is not None:
         member = replace(member, used_revision=sequel.used_revision)
-        revocations = changes_between(sequel.access.at_point, choose_records(sequel.access, "old"))
+        changes = _access_changes(sequel, users, member.cluster_id)
     with Progress("restoring", size_bytes) as progress:
         backup = BackupReader(_counting_reader(read, progress), file)
         if sequel is not None and sequel.requires_tls:
             backup.header = replace(backup.header, requires_tls=True)
-        restore(backup, settings.directory, member, revocations)
+        restore(backup, settings.directory, member, changes)
     print_restored(settings, member, f"as of entry {backup.header.last_included_index}")
-    if revocations:
-        print("What the later backups show as revoked stays revoked.")
+    if changes:
+        print("Tokens and certificates that the later backups show as revoked stay revoked.")
     if backup.has_users:
         print("Users, tokens and issuers that you have removed since may be back;")
         print("check 'token list', 'user list' and 'issuer list'.")
 
 
-def read_sequel_beside(file: Path | str, identity: Path | None) -> Sequel | None:
+def _access_changes(sequel: Sequel, users: str | None, cluster_id: str) -> Records:
+    """Return the changes to a backup's access records. Raises StorageError if it needs --users."""
+    access = sequel.access
+    if users is None:
+        check_nothing_returns(sequel)
+    records = choose_records(access, users or "old")
+    if users and records:  # a later restore of the archive respects this choice
+        latest = records if records == access.latest else None
+        records = records | {CHOSEN_FOR: chosen_for(cluster_id, latest)}
+    return changes_between(access.at_point, records)
+
+
+def read_sequel_beside(file: Path | str, identities: tuple[object, ...]) -> Sequel | None:
     """Read what followed a scheduled backup in its location. Return None for any other file."""
     if not isinstance(file, str) and parse_backup_name(file.name) is None:
         file = file.resolve()  # a link such as latest.backup
     address, name = file.rsplit("/", 1) if isinstance(file, str) else (file.parent, file.name)
     if parse_backup_name(name) is None:
         return None
-    identities = age.load_identities(identity) if identity else ()
     try:
         location = open_location(address)
         catalogs = list_catalogs(
@@ -238,12 +260,11 @@ MAX_LAYERS = 2  # encryption and compression, in either order
 
 
 @contextmanager
-def open_backup(file: Path | str, identity: Path | None) -> Iterator[BinaryIO]:
+def open_backup(file: Path | str, identities: tuple[object, ...]) -> Iterator[BinaryIO]:
     """Open a file, standard input or an ``s3://`` address, and decrypt and unpack it as needed.
 
     Only a plain or unpacked file is seekable. Raises StorageError or OSError, also while read.
     """
-    identities = age.load_identities(identity) if identity else ()
     with ExitStack() as resources:
         stream: BinaryIO
         if isinstance(file, str):

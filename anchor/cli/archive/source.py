@@ -19,9 +19,11 @@ from anchor.backup.locations import age, open_location
 from anchor.backup.replay import Archive, Target, restore_archive, state_at
 from anchor.backup.replay.catalog import AmbiguousError, format_ms
 from anchor.backup.replay.history import read_log
+from anchor.backup.replay.restore import latest_backups
 from anchor.backup.replay.verify import verify
 from anchor.backup.timelines import timeline_id
 from anchor.cli.archive.backup_file import initial_member, print_restored
+from anchor.cli.archive.encryption import end_encrypted, keep_recipients, recipients_to_keep
 from anchor.cli.archive.users import choose_records
 from anchor.cli.remote.history import note_expiring_keys
 from anchor.cli.serve import service_user
@@ -205,21 +207,31 @@ MAX_SHOWN_PROBLEMS = 10  # for each cluster; --json has all
 
 
 def restore(
-    options: ArchiveOptions, point: Point | None, settings: Settings, users: str | None = None
+    options: ArchiveOptions,
+    point: Point | None,
+    settings: Settings,
+    users: str | None = None,
+    *,
+    checks_encryption: bool = True,
 ) -> None:
     """Create a data directory from a point in the archive. Raises StorageError."""
     member = initial_member(settings)
     target, progress = target_of(point), Progress("restoring")
+    recipients: tuple[str, ...] = ()
 
     def choose(access: AccessChoice) -> Records:
+        nonlocal recipients
         progress.erase()
         print_warnings(archive)
+        if checks_encryption and end_encrypted(latest_backups(archive, access)):
+            recipients = recipients_to_keep(settings, archive.identities)
         return choose_records(access, users)
 
     with open_archive(options, progress.add) as archive, progress:
         restored = restore_archive(archive, target, settings.directory, member, choose)
     origin = f"of cluster {restored.cluster_id} as of {restored.point}"
     print_restored(settings, member, origin)
+    keep_recipients(settings, recipients)
     if restored.revoked_tokens:
         revoked = counted(restored.revoked_tokens, "token that was", "tokens that were")
         print(f"The users were restored without {revoked} revoked later in the archive.")

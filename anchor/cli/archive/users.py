@@ -5,13 +5,14 @@ The list is never shortened, because the line that matters may be an intruder's.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import ask, may_ask
 from anchor.conventions.text import printable
 from anchor.security.issuers import key_ids
-from anchor.security.permissions import ALL_KEYS, is_single_key, prefix_range
+from anchor.security.permissions import ALL_KEYS, combine_permissions, is_single_key, prefix_range
 from anchor.security.users import (
     AUTH_ENABLED,
     BLOCKED,
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.backup.replay.access_choice import AccessChoice, Records
+    from anchor.backup.replay.restore import Sequel
     from anchor.fsm import KeyRange
     from anchor.security.issuers import Issuer
     from anchor.security.permissions import Permissions
@@ -65,6 +67,60 @@ def choose_records(access: AccessChoice, users: str | None) -> Records:
         if may_ask() and not ask("Keep these changes?"):
             raise StorageError("the restore was not confirmed; pass --users=old or --users=latest")
     return access.latest
+
+
+def check_nothing_returns(sequel: Sequel) -> None:
+    """Raise StorageError if a backup's own records may give access that was taken away later."""
+    if returning := [*returning_access(sequel.access)]:
+        print_note("\n  ".join(["This access has ended since the backup:", *returning]))
+        problem = "the backup would bring back that access"
+    elif sequel.access.at_point and not sequel.is_complete:
+        problem = "the backup may bring back access, because later changes cannot be read"
+    else:
+        return
+    raise StorageError(
+        f"{problem}; pass --users=latest to keep the later changes of access, or --users=old to "
+        "undo them, as after a break-in"
+    )
+
+
+def returning_access(access: AccessChoice) -> Iterator[str]:
+    """Yield a line for everything that the old records allow, and the latest ones do not."""
+    at_point, old, new = (Accounts.load(0, e) for e in (access.at_point, access.old, access.latest))
+    if new.is_auth_enabled and not old.is_auth_enabled:
+        yield "clients without credentials: everything"
+    for name, issuer in sorted(old.issuers.items()):
+        if not _accepts_all(new.issuers[name], issuer):
+            yield printable(f"issuer {name}: its former settings")
+    for name, user in sorted(old.users.items()):
+        if name not in new.users:
+            # The removal has revoked the user's tokens and certificates, if it was recorded.
+            is_recorded = old.removed_ms(name) > at_point.removed_ms(name)
+            if user.has_password or _may_use_jwts(old, name) or not is_recorded:
+                yield printable(f"user {name}: everything, because it was removed")
+            continue
+        if user.has_password and user.password != new.users[name].password:
+            yield printable(f"user {name}: its former password")
+        before, after = (combine_permissions(each.grants_of(name)) for each in (old, new))
+        if combine_permissions([before, after]) != after:
+            lost = {"admin"} if before.administers else _grants(before) - _grants(after)
+            yield printable(f"user {name}: {', '.join(sorted(lost))}")
+
+
+def _may_use_jwts(accounts: Accounts, name: str) -> bool:
+    """Return whether this is a person or a group of a trusted issuer, and is not blocked."""
+    prefixes = tuple(issuer + separator for issuer in accounts.issuers for separator in ":/")
+    return name.startswith(prefixes) and not accounts.is_blocked(name)
+
+
+def _accepts_all(new: Issuer, old: Issuer) -> bool:
+    """Return whether ``new`` accepts every JWT that ``old`` does, and for the same user."""
+    if old.pinned_keys:
+        has_keys = all(key in new.pinned_keys for key in old.pinned_keys)
+    else:
+        has_keys = not new.pinned_keys and new.ca == old.ca
+    has_audiences = {*old.audiences} <= {*new.audiences}
+    return has_keys and has_audiences and new == replace(old, audiences=new.audiences)
 
 
 def describe_changes(old: Records, new: Records) -> list[str]:

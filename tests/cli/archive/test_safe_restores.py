@@ -1,6 +1,5 @@
 """A restore neither opens the data, nor revives access, nor lets an empty cluster take over."""
 
-import io
 import random
 import shutil
 import socket
@@ -12,51 +11,19 @@ from anchor.backup import restore as restore_module
 from anchor.backup.locations import LocationError, Problem
 from anchor.backup.locations.directory import DirectoryLocation
 from anchor.backup.replay.access_choice import Timeline, decide_access
-from anchor.cli.commands.backups import snapshot
-from anchor.cli.parse import parse_command_line
 from anchor.fsm import SetAccess, StateMachine
 from anchor.security.permissions import Permissions
 from anchor.security.tls_marker import requires_tls
-from anchor.security.users import Accounts, Token, User, removal_records
+from anchor.security.users import Accounts, Token, User
 from anchor.storage.directory import DataDirectory
 from anchor.storage.errors import StorageError
+from tests.cli.archive.restoring import accounts_in, administer
 from tests.support.backup.location_keys import new_identity
 from tests.support.backup.replay_archives import Archived
 from tests.support.security.issuers import FakeIssuer
 
 ADMIN = User(Permissions(administers=True)).encode()
 FIRST_TLS_START = {"user_admin": ADMIN, "entered_ad": b"{}", "token_ad": Token("admin").encode()}
-
-
-@pytest.fixture
-def old(tmp_path):
-    archived = Archived(tmp_path / "archive")
-    archived.put(2)
-    return archived
-
-
-@pytest.fixture
-def new(tmp_path):
-    return tmp_path / "new"
-
-
-@pytest.fixture
-def restore(new, monkeypatch):
-    """Run ``snapshot restore`` in this process, and return the exit code."""
-    monkeypatch.setattr("os.umask", int)
-    monkeypatch.setattr("sys.stdin", io.StringIO())
-
-    def run(source, *flags, **variables):
-        words = ["snapshot", "restore", str(source), "--id=new", f"--dir={new}", *flags]
-        return snapshot.run(parse_command_line(words, variables, "anchor"))
-
-    return run
-
-
-def accounts_in(directory):
-    with closing(DataDirectory.open(directory, "new")) as opened:
-        machine = StateMachine(opened.state)
-        return Accounts.load(machine.access_version, {**machine.access()})
 
 
 def set_permissive(old, record):
@@ -165,16 +132,6 @@ ADD_ANN, REMOVE_ANN = {b"user/corp:ann": ADMIN}, {b"user/corp:ann": b""}
 UNBLOCK_ANN = {b"blocked/corp:ann": b""}
 
 
-def administer(cluster, *steps):
-    """Make each change with the records that a node adds to it. Return all records afterwards."""
-    for changes in steps:
-        accounts = Accounts.load(0, cluster.machine.access())
-        added = accounts.identity_changes(changes) | accounts.block_changes(changes)
-        added |= removal_records(changes, int(cluster.seconds * 1000))
-        cluster.execute(SetAccess(cluster.machine.access_version, (*(changes | added).items(),)))
-    return {**cluster.machine.access()}
-
-
 @pytest.mark.parametrize("way", ["name", "--users=old", "--users=latest"])
 @pytest.mark.parametrize(
     ("before", "after", "is_blocked"),
@@ -193,7 +150,9 @@ def test_a_name_that_was_blocked_later_stays_blocked(
     backup = old.backup()
     administer(old, *after)
     old.segment()
-    assert (restore(backup) if way == "name" else restore(old.path, "--to=2", way)) == 0
+    assert (
+        restore(backup, "--users=old") if way == "name" else restore(old.path, "--to=2", way)
+    ) == 0
     assert accounts_in(new).is_blocked("corp:ann") == is_blocked
 
 

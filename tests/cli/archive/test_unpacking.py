@@ -26,7 +26,9 @@ def zipped(content, names=("snapshots/etcd-snapshot-node-1767225600",)):
 
 def read(tmp_path, packed, identity=None):
     (tmp_path / "file").write_bytes(packed)
-    with open_backup(tmp_path / "file", identity) as stream:
+    with open_backup(
+        tmp_path / "file", age.load_identities(identity) if identity else ()
+    ) as stream:
         return stream.read()
 
 
@@ -35,7 +37,7 @@ def read(tmp_path, packed, identity=None):
 def test_content_is_read_from_a_file_from_s3_and_when_encrypted(tmp_path, mock_s3, pack):
     assert read(tmp_path, pack(CONTENT)) == CONTENT
     mock_s3.objects["file"] = pack(CONTENT)
-    with open_backup("s3://bucket/file", None) as stream:
+    with open_backup("s3://bucket/file", ()) as stream:
         assert stream.seekable()  # as an etcd snapshot must be
         assert stream.read() == CONTENT
     recipients = [new_identity(key := tmp_path / "key")]

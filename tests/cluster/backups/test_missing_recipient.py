@@ -9,6 +9,7 @@ from tests.support.cluster.backups import (
     backup_check,
     exported,
     put,
+    run_cli,
 )
 from tests.support.cluster.processes import running_cluster
 from tests.support.released.running import require_sources
@@ -80,3 +81,27 @@ def test_directory_of_a_single_node_gets_encrypted_backups(tmp_path, others):
         eventually("there is a backup", lambda: [*location.glob("anchor-*")], 600)
     assert unencrypted(location) == []
     assert '"kept"' in exported(location, tmp_path / "key")
+
+
+def test_restored_node_encrypts_until_the_operator_confirms(tmp_path):
+    (location := tmp_path / "archive").mkdir()
+    flags, key = (f"--backup-to={location}", "--backup-continuous"), tmp_path / "key"
+    with running_cluster(tmp_path, 1, *flags, f"--backup-recipient={new_identity(key)}") as cluster:
+        (node,) = cluster.nodes
+        await_archived(node)
+        node.stop()
+        node.directory, node._flags = tmp_path / "new", flags
+        target = f"--dir={node.directory}", f"--port={node.port}", f"--http-port={node.http_port}"
+        done = run_cli("snapshot", "restore", location, f"--identity={key}", "--id=node1", *target)
+        assert "Backups stay encrypted" in done.stdout
+        node.start()
+        cluster.wait_until_healthy()
+        put(node, "restored")
+        await_archived(node)
+        assert unencrypted(location) == []
+        assert '"restored"' in exported(location, key)
+
+        done = run_cli("backup", "confirm", f"--endpoints=127.0.0.1:{node.http_port}")
+        assert done.stdout == "confirmed on node1\n"
+        await_backups_pass(node)
+        assert unencrypted(location)

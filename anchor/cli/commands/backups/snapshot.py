@@ -53,11 +53,16 @@ RESTORE_OPTIONS = (
     Option("to", "POINT", value_types.restore_point, OWN,
            "restore to this point in the archive (default: the latest)"),
     Option("users", "WHICH", value_types.OneOf("latest", "old"), OWN,
-           "latest (default) keeps later changes to users; old undoes them, as after a break-in"),
+           "latest (the default for an archive) keeps later changes to users; old undoes them, as "
+           "after a break-in"),
     *INFO_OPTIONS,
 )  # fmt: skip
 SKIP_HASH_SWITCH = switch("skip-hash-check", "accept an etcd database that has no hash")
 SKIP_PEERS_SWITCH = switch("skip-peers-check", "restore on a node that its --peers do not list")
+SKIP_ENCRYPTION_SWITCH = switch(
+    "skip-encryption-check", "let encrypted backups continue without --backup-recipient"
+)
+_RESTORE_SWITCHES = SKIP_HASH_SWITCH, SKIP_PEERS_SWITCH, SKIP_ENCRYPTION_SWITCH
 
 # ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
 # configuration file, where they are meant for the node's later starts.
@@ -73,7 +78,7 @@ _ACTIONS = {
     ),
     "restore": Syntax(
         (*_SINGLE_NODE_OPTIONS, *RESTORE_OPTIONS),
-        (SKIP_HASH_SWITCH, SKIP_PEERS_SWITCH),
+        _RESTORE_SWITCHES,
         "restore a backup",
         takes_path=True,
     ),
@@ -99,6 +104,7 @@ class RunSnapshot(LocalPlan):
     as_json: bool = False
     skip_hash_check: bool = False
     """Whether to accept an etcd database that has no hash."""
+    checks_encryption: bool = True
     archive: ArchiveOptions | None = None
     """Set if the operand is a location with many backups, rather than one file."""
     point: Point | None = None
@@ -143,31 +149,47 @@ def _dispatch(plan: RunSnapshot) -> int:
         return fail("snapshot restore", problem, ERROR)
     if plan.archive is not None:
         return _run_on_archive(plan, plan.archive)
+    if plan.source is None:
+        return _run_on_file(plan)
     from anchor.cli.archive import backup_file  # noqa: PLC0415 - loads RocksDB
     from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
 
-    if plan.source is not None:
-        with connect(installed_node.apply(plan.source)) as client, ExitStack() as access:
-            if not is_standard_output(str(plan.file)):
-                access.enter_context(service_user.for_backups(Path(plan.file).parent, os.W_OK))
-            backup_file.save(client, plan.file, plan.source.consistency)
-        return OK
+    with connect(installed_node.apply(plan.source)) as client, ExitStack() as access:
+        if not is_standard_output(str(plan.file)):
+            access.enter_context(service_user.for_backups(Path(plan.file).parent, os.W_OK))
+        backup_file.save(client, plan.file, plan.source.consistency)
+    return OK
+
+
+def _run_on_file(plan: RunSnapshot) -> int:
+    from anchor.backup.locations import age  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.archive import backup_file, encryption  # noqa: PLC0415 - the same
+    from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
+
+    settings = plan.settings
+    recipients: tuple[str, ...] = ()
     with ExitStack() as resources:
         with service_user.for_backups(plan.file):  # on NFS, only root may be able to open it
-            stream = resources.enter_context(backup_file.open_backup(plan.file, plan.identity))
-            sequel = (
-                backup_file.read_sequel_beside(plan.file, plan.identity) if plan.settings else None
-            )
-        if plan.settings is not None:
-            resources.enter_context(_restoring_to(plan.settings.directory))
+            identities = age.load_identities(plan.identity) if plan.identity else ()
+            stream = resources.enter_context(backup_file.open_backup(plan.file, identities))
+            sequel = backup_file.read_sequel_beside(plan.file, identities) if settings else None
+        if plan.users and sequel is None:
+            return fail("snapshot restore", _not_a_location("users", str(plan.file)), USAGE)
+        if settings is not None:
+            if plan.checks_encryption and encryption.were_encrypted(settings, sequel, identities):
+                recipients = encryption.recipients_to_keep(settings, identities)
+            resources.enter_context(_restoring_to(settings.directory))
         backup_file.describe_or_restore(
             stream,
             plan.file,
-            plan.settings,
+            settings,
             as_json=plan.as_json,
             needs_hash=not plan.skip_hash_check,
             sequel=sequel,
+            users=plan.users,
         )
+        if settings is not None:
+            encryption.keep_recipients(settings, recipients)
     return OK
 
 
@@ -185,7 +207,9 @@ def _run_on_archive(plan: RunSnapshot, archive: ArchiveOptions) -> int:
         _restoring_to(directory),
         service_user.for_backups(archive.location, restores_to=directory),
     ):
-        source.restore(archive, plan.point, plan.settings, plan.users)
+        source.restore(
+            archive, plan.point, plan.settings, plan.users, checks_encryption=plan.checks_encryption
+        )
     return OK
 
 
@@ -217,6 +241,7 @@ def _parse(line: CommandLine) -> Plan:
         file,
         as_json="--json" in flags.switches,
         skip_hash_check=SKIP_HASH_SWITCH.flag in flags.switches,
+        checks_encryption=SKIP_ENCRYPTION_SWITCH.flag not in flags.switches,
         warnings=tuple(unknown_variables(line.environ)),
     )
     if action == "save":
@@ -279,7 +304,7 @@ def _with_location(
 ) -> RunSnapshot:
     """Complete the plan of ``snapshot info`` or ``restore``, whose operand may be an archive."""
     sources = Sources({**flags.options})
-    plan = replace(plan, identity=sources.get("identity"))
+    plan = replace(plan, identity=sources.get("identity"), users=sources.get("users"))
     try:
         location = value_types.location(operand)
     except ValueError as error:
@@ -288,16 +313,16 @@ def _with_location(
         return plan
     misplaced = [name for name in ("to", "users", "cluster-id") if name in flags.options]
     if not _is_archive(location, is_expected=bool(misplaced)):
-        problems += [
-            f"--{name}: {printable(operand, 80)} is one backup; give the location that holds it"
-            for name in misplaced
-        ]
+        # A scheduled backup has later users beside it.
+        problems += [_not_a_location(name, operand) for name in misplaced if name != "users"]
         return replace(plan, file=location)
     archive = ArchiveOptions(location, plan.identity, sources.get("cluster-id", ""))
     notes = sources.point_notes(RESTORE_OPTIONS)
-    return replace(
-        plan, archive=archive, point=sources.get("to"), users=sources.get("users"), notes=notes
-    )
+    return replace(plan, archive=archive, point=sources.get("to"), notes=notes)
+
+
+def _not_a_location(option: str, operand: str) -> str:
+    return f"--{option}: {printable(operand, 80)} is one backup; give the location that holds it"
 
 
 def _is_archive(location: Path | str, *, is_expected: bool) -> bool:
@@ -367,8 +392,7 @@ For an installed service, use sudo and --config /etc/anchor/anchor.toml.
             node_option("id"),
             node_option("dir"),
             *RESTORE_OPTIONS,
-            SKIP_HASH_SWITCH,
-            SKIP_PEERS_SWITCH,
+            *_RESTORE_SWITCHES,
         ),
     ),
 }
@@ -376,6 +400,6 @@ For an installed service, use sudo and --config /etc/anchor/anchor.toml.
 
 _SYNTAX = Syntax(
     (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *RESTORE_OPTIONS),
-    (JSON_SWITCH, SKIP_HASH_SWITCH, SKIP_PEERS_SWITCH),
+    (JSON_SWITCH, *_RESTORE_SWITCHES),
 )
 SUBCOMMANDS = {"snapshot": LocalSubcommand(_parse, _HELP, _SYNTAX, actions=_ACTIONS)}

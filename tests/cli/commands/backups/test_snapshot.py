@@ -8,13 +8,14 @@ import socket
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from subprocess import CompletedProcess
+from subprocess import PIPE, CompletedProcess
 
 import pytest
 
 from tests.support.backup.samples import RECORDS, written
-from tests.support.cli.processes import run
+from tests.support.cli.processes import COMMAND, environment, run
 from tests.support.client.fakes import Act, FakeNode, Reply, problem
+from tests.support.cluster import forking
 
 pytestmark = pytest.mark.system
 
@@ -64,6 +65,19 @@ def test_backup_can_be_written_to_and_read_from_a_pipe(tmp_path: Path, name: str
     info = run("snapshot", "info", "-", "--json", stdin=VALID_BACKUP.body)
     assert json.loads(info.stdout)["bytes"] == len(VALID_BACKUP.body)
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(("name", "mode"), [("-", "wb"), ("-", "ab"), ("/dev/stdout", "wb")])
+def test_redirected_backup_makes_an_empty_file_private(
+    tmp_path: Path, name: str, mode: str
+) -> None:
+    with FakeNode(VALID_BACKUP) as node, (file := tmp_path / "f").open(mode) as output:
+        file.chmod(0o644)
+        words = [*COMMAND, "snapshot", "save", name, "--endpoints", node.endpoint]
+        result = forking.run(words, stdout=output, stderr=PIPE, env=environment(), check=False)
+    assert (result.returncode, file.read_bytes()) == (0, VALID_BACKUP.body)
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert b"changed the mode of the output file from 644 to 600" in result.stderr
 
 
 def test_named_pipe_is_written_in_place(tmp_path: Path) -> None:

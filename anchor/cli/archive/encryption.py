@@ -1,0 +1,74 @@
+"""Keeps a restore from turning encrypted backups into unencrypted ones.
+
+A backup has no flags, so the restored node may lack ``--backup-recipient``. If the restore knows
+that node's backup flags, it asks. Otherwise it leaves the public key of ``--identity`` in the data
+directory (:mod:`anchor.backup.scheduled.encryption`).
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from anchor.backup.locations import LocationError, open_location
+from anchor.backup.locations.backups import list_full_backups
+from anchor.backup.scheduled.encryption import record_recipients
+from anchor.cli.serve import service_user
+from anchor.cli.terminal.output import ask, may_ask
+from anchor.storage import StorageError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from anchor.backup.locations.backups import FullBackup
+    from anchor.backup.replay.restore import Sequel
+    from anchor.settings import Settings
+
+
+def end_encrypted(backups: Iterable[FullBackup]) -> bool:
+    """Return whether the newest backup of any of their clusters is encrypted."""
+    newest = {each.cluster: each for each in sorted(backups, key=attrgetter("started_at"))}
+    return any(each.is_encrypted for each in newest.values())
+
+
+def were_encrypted(settings: Settings, sequel: Sequel | None, identities: Sequence[object]) -> bool:
+    """Return whether the cluster of one backup file has encrypted its latest backups.
+
+    A file from ``snapshot save`` is unencrypted in any case, so the node's location has to tell.
+    """
+    if sequel is not None:
+        return end_encrypted(sequel.later_backups)
+    if identities or settings.backup_to is None or settings.backup_recipients:
+        return bool(identities or settings.backup_recipients)
+    try:
+        with service_user.for_backups(settings.backup_to):
+            return end_encrypted(list_full_backups(open_location(settings.backup_to)))
+    except LocationError:  # a lost location must not prevent the restore of a file
+        return False
+
+
+def recipients_to_keep(settings: Settings, identities: Sequence[object]) -> tuple[str, ...]:
+    """Return the keys with which encrypted backups continue, unless the node's flags decide that.
+
+    Raises StorageError if the flags turn encryption off, and the user does not confirm that.
+    """
+    if settings.backup_recipients:
+        return ()
+    if settings.backup_to is None:
+        return tuple(str(each.to_public()) for each in identities if hasattr(each, "to_public"))
+    problem = (
+        "the cluster's backups were encrypted, but this node has no --backup-recipient, so it "
+        f"would write all keys unencrypted to {settings.backup_to}"
+    )
+    if may_ask() and ask(f"warning: {problem}. Continue?"):
+        return ()
+    raise StorageError(
+        f"{problem}; add that option to the node's settings, or pass --skip-encryption-check"
+    )
+
+
+def keep_recipients(settings: Settings, recipients: tuple[str, ...]) -> None:
+    """Leave the keys in the restored data directory. Raises OSError."""
+    if recipients:
+        record_recipients(settings.directory, {settings.node_id: recipients})
+        print("Backups stay encrypted. Start all nodes with their --backup-recipient.", flush=True)

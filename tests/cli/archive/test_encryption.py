@@ -1,0 +1,73 @@
+"""A restore does not let encrypted backups continue unencrypted without a question."""
+
+import io
+import json
+import shutil
+from types import SimpleNamespace
+
+import pytest
+
+from anchor.cli.archive import encryption
+from anchor.storage.directory import BACKUP_RECIPIENTS_FILE
+from tests.support.backup.location_keys import new_identity
+from tests.support.backup.replay_archives import Archived
+
+
+@pytest.fixture(params=["archive", "name", "copy"])
+def encrypted(request, tmp_path):
+    """A cluster with encrypted backups. ``words`` select them in one of three ways."""
+    recipient = new_identity(tmp_path / "key")
+    cluster = Archived(tmp_path / "encrypted", recipients=[recipient])
+    cluster.put(2)
+    backup = cluster.backup()
+    sources = {"archive": cluster.path, "name": backup, "copy": shutil.copy(backup, tmp_path / "f")}
+    return SimpleNamespace(
+        words=(sources[request.param], f"--identity={tmp_path / 'key'}"),
+        backup_to=f"--backup-to={cluster.path}",
+        recipient=recipient,
+    )
+
+
+def test_node_without_recipients_is_refused(encrypted, new, restore, capsys):
+    assert restore(*encrypted.words, encrypted.backup_to) == 1
+    assert "would write all keys unencrypted" in capsys.readouterr().err
+    assert not new.exists()
+    assert restore(*encrypted.words, encrypted.backup_to, "--skip-encryption-check") == 0
+    assert not (new / BACKUP_RECIPIENTS_FILE).exists()
+
+
+def test_terminal_is_asked(encrypted, restore, monkeypatch):
+    monkeypatch.setattr(encryption, "may_ask", lambda: True)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"\ny\n")))
+    assert [restore(*encrypted.words, encrypted.backup_to) for _ in range(2)] == [1, 0]
+
+
+def test_node_with_recipients_is_not_asked(encrypted, new, restore):
+    flags = encrypted.backup_to, f"--backup-recipient={encrypted.recipient}"
+    assert restore(*encrypted.words, *flags) == 0
+    assert not (new / BACKUP_RECIPIENTS_FILE).exists()
+
+
+def test_node_with_unknown_flags_keeps_the_public_key(encrypted, new, restore):
+    assert restore(*encrypted.words) == 0
+    assert json.loads((new / BACKUP_RECIPIENTS_FILE).read_text()) == {"new": [encrypted.recipient]}
+
+
+@pytest.mark.parametrize(("location", "code"), [("encrypted", 1), ("archive", 0), ("lost", 0)])
+def test_for_a_saved_file_the_nodes_location_decides(old, restore, tmp_path, location, code):
+    file = shutil.copy(old.backup(), tmp_path / "all.backup")
+    for cluster_id, recipients in ("b", [new_identity(tmp_path / "key")]), ("c", []):
+        cluster = Archived(tmp_path / "encrypted", cluster_id * 32, recipients)
+        cluster.backup()  # the second stands for reinstalled hosts
+    assert restore(file, f"--backup-to={tmp_path / location}") == code
+
+
+@pytest.mark.parametrize("is_archive", [True, False])
+def test_cluster_that_had_turned_encryption_off_is_not_asked(old, restore, tmp_path, is_archive):
+    old.recipients = [new_identity(tmp_path / "key")]
+    backup = old.backup(continuous=False)
+    old.put(3)
+    old.recipients = []
+    old.backup(continuous=False)
+    flags = f"--identity={tmp_path / 'key'}", f"--backup-to={old.path}"
+    assert restore(old.path if is_archive else backup, *flags) == 0
