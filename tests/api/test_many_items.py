@@ -47,7 +47,7 @@ def steps_of_requests(count: int) -> dict[str, list[int]]:
 )
 def test_every_request_has_short_steps_and_linear_work(count, monkeypatch):
     monkeypatch.setattr(yielding, "YIELD_INTERVAL_SECONDS", 0)  # so that no clock ends a step
-    monkeypatch.setattr(auth, "MAX_USERS_PER_CHANGE", count // 10)
+    monkeypatch.setattr(auth, "MAX_USERS_PER_CHANGE", count // 20)
     few, many = steps_of_requests(count // 10), steps_of_requests(count)
     limit = MAX_LINES_PER_ITEM * count + _CONSTANT_LINES
     assert {name: max(steps) for name, steps in many.items() if max(steps) > limit} == {}

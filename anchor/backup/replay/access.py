@@ -40,7 +40,7 @@ from anchor.raft import EntryKind
 from anchor.security.users import ENTERED, IDENTITY, OPEN, TOKEN
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.access_choice import AccessChoice, Records
@@ -54,7 +54,7 @@ FIRST_BACKUP_MS = 60_000  # a timeline starts its first backup within this time
 
 def read_access(archive: Archive, catalog: Catalog, state: ScratchState) -> AccessChoice:
     """Read what followed a state of this timeline. Anything unreadable causes a warning."""
-    at_point = saved(state.machine.access())
+    at_point = saved({**state.machine.access()})
     access = _choice(archive, catalog, at_point, _own_end(archive, catalog, state))
     for warning in access.warnings:
         archive.warn(warning)
@@ -102,7 +102,7 @@ def _choice(archive: Archive, catalog: Catalog, at_point: Records, end: Records)
 
 def replace_access(state: ScratchState, records: Records, choice: bytes) -> None:
     """Make these the state's access records. ``choice`` is the value of ``CHOSEN_FOR``."""
-    before = saved(state.machine.access())
+    before = saved({**state.machine.access()})
     if records:
         records = records | {CHOSEN_FOR: choice}
     if records != before:
@@ -203,7 +203,7 @@ def _version_in(archive: Archive, backup: FullBackup) -> int:
     return 0
 
 
-def _updated(records: Records, version: int, updates: Iterable[SetAccess]) -> Records:
+def _updated(records: Mapping[bytes, bytes], version: int, updates: Iterable[SetAccess]) -> Records:
     """Apply the updates whose compare-and-swap succeeded. After a gap, the version jumps."""
     records = {**records}
     for update in updates:

@@ -46,8 +46,7 @@ OTHER_ROUTES = {
     "/users/{name}/tokens", "/tokens/{token_id}", "/ui", "/ui/", "/ui/{path:path}",
     "/users/{name}/block",
     "/v2/{path:path}", "/v3/{call:path}", "/v3beta/{call:path}", "/txn", "/issuers",
-    "/issuers/{name}",
-    "/logout",
+    "/issuers/{name}", "/logout",
 }  # fmt: skip
 """The routes that return no values, or only if the request's body asks for them."""
 
