@@ -183,7 +183,7 @@ def create_routes(  # noqa: PLR0913 - components that the worker shares with the
         Route("POST", "/bench", _USER, BenchHandler(store, limits).run),
         # Users. The first tells a client whether it has to log in.
         Route("GET", "/whoami", _ANYONE, partial(describe_caller, store.authorizer), is_probe=True),
-        Route("POST", "/logout", _USER, partial(log_out, users)),
+        Route("POST", "/logout", _USER, partial(log_out, users), _PROMPT),
         Route("GET", "/users", _ACCOUNTS, partial(list_users, store)),
         Route("GET", "/users/{name}", _ACCOUNTS, partial(get_user, users)),
         Route("POST", "/users/{name}", _ACCOUNTS, partial(change_user, users, limits)),

@@ -23,7 +23,7 @@ from tests.support.api.users import set_access
 from tests.support.work import lines_by_step
 
 # A line takes up to 0.3 µs, so at 5,000 items of each kind a step has about 100 ms. That allows a
-# few passes over the names of all records, but not decoding them, which takes 400 lines per item.
+# few scans of the names of all records, but not decoding them, which takes 400 lines per item.
 MAX_LINES_PER_ITEM = 60
 _CONSTANT_LINES = 3000
 
@@ -52,7 +52,7 @@ def test_every_request_has_short_steps_and_linear_work(count, monkeypatch):
     limit = MAX_LINES_PER_ITEM * count + _CONSTANT_LINES
     assert {name: max(steps) for name, steps in many.items() if max(steps) > limit} == {}
     growth = {name: sum(many[name]) / sum(few[name]) for name in REQUESTS}
-    del growth["role_delete"]  # Each of its batches passes over all names.
+    del growth["role_delete"]  # Each of its batches scans all names.
     assert {name: factor for name, factor in growth.items() if factor > 12} == {}
 
 

@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import counted
-from anchor.event_loop.yielding import yielding
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
 
     import falcon
 
@@ -24,7 +23,6 @@ TITLES = {status.value: status.phrase for status in HTTPStatus} | {
 _STATUS_LINES = {
     status: f"HTTP/1.1 {status} {title}\r\n".encode() for status, title in TITLES.items()
 }
-_JSON_HEADERS = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
 # The other statuses below 500 already imply that the request was not executed.
 _STATUSES_WITH_EFFECT = frozenset({403, 409, 422, *range(500, 600)})
 
@@ -127,19 +125,8 @@ def ok() -> Response:
 
 def json_response(content: Mapping[str, object]) -> Response:
     """Return an uncacheable JSON response."""
-    return Response(200, _JSON_HEADERS, json.dumps(content).encode() + b"\n")
-
-
-def json_listing(name: str, items: Iterable[object], **fields: object) -> Response:
-    """Like ``json_response``, with a first field that may have any number of items."""
-    others = f", {json.dumps(fields)[1:-1]}" if fields else ""
-    return Response(200, _JSON_HEADERS, f'{{"{name}": {json_array(items)}{others}}}\n'.encode())
-
-
-def json_array(items: Iterable[object], *, ensure_ascii: bool = True) -> str:
-    """Encode a JSON array. Other greenlets run between its items."""
-    encode = json.JSONEncoder(ensure_ascii=ensure_ascii).encode
-    return f"[{', '.join(map(encode, yielding(items)))}]"
+    headers = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
+    return Response(200, headers, json.dumps(content).encode() + b"\n")
 
 
 def bad_request(detail: str) -> Problem:
