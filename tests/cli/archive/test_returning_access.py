@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from anchor.backup.replay.access_choice import CHOSEN_FOR
+from anchor.cli.parse import parse_command_line
 from anchor.security.access_policy import AccessPolicy, Policy
 from anchor.security.identities import CertificateUser
 from anchor.security.permissions import Permissions, prefix_range
@@ -157,6 +158,17 @@ def test_the_question_names_what_would_return(old, restore, capsys, before, afte
     errors = capsys.readouterr().err
     assert line in errors
     assert "pass --users=latest" in errors
+
+
+def test_backup_that_only_the_service_can_see_takes_the_choice(monkeypatch):
+    def deny(*_, **__):
+        raise PermissionError
+
+    words = ["snapshot", "restore", "/nfs/one.backup", "--id=new", "--users=latest"]
+    with monkeypatch.context() as patch:
+        patch.setattr("pathlib.Path.stat", deny)
+        plan = parse_command_line(words, {}, "anchor")
+    assert (plan.archive, plan.users) == (None, "latest")
 
 
 def test_unreadable_later_changes_need_a_choice_which_is_recorded(old, new, restore, capsys):

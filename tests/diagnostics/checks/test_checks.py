@@ -124,6 +124,7 @@ PROBLEMS = [
     ("backups", "WARN", {"*.backup.keys": "unknown"}),
     ("archive", "WARN", {"*.status.archive": ARCHIVE}),
     ("archive", "FAIL", {"*.status.archive": ARCHIVE | {"failure": "why"}}),
+    ("backups", "FAIL", {"node1.backup.failures": {"encryption": "why"}}),
     ("backups", "WARN", {"node1.backup.failures": {"retention": "why"}}),
     ("backups", "FAIL", {"node1.backup.failures": {"location": "why"}}),
     ("witness", "WARN", PAIR | {"node2.status.witness": witness_field(latency_seconds=1.05)}),

@@ -311,10 +311,9 @@ def _with_location(
         if "://" in operand:  # the problem with a path was already reported
             problems.append(f"snapshot {plan.action}: {error}")
         return plan
-    misplaced = [name for name in ("to", "users", "cluster-id") if name in flags.options]
+    misplaced = [name for name in ("to", "cluster-id") if name in flags.options]
     if not _is_archive(location, is_expected=bool(misplaced)):
-        # A scheduled backup has later users beside it.
-        problems += [_not_a_location(name, operand) for name in misplaced if name != "users"]
+        problems += [_not_a_location(name, operand) for name in misplaced]
         return replace(plan, file=location)
     archive = ArchiveOptions(location, plan.identity, sources.get("cluster-id", ""))
     notes = sources.point_notes(RESTORE_OPTIONS)
