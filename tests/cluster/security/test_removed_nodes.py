@@ -102,7 +102,7 @@ def test_a_certificate_for_any_node_returns_as_in_the_chart(certificates: Path) 
         cluster.wait_until_healthy()
 
 
-def test_a_node_that_was_removed_as_dead_returns_by_itself(certificates: Path) -> None:
+def test_a_node_that_was_removed_as_dead_returns_automatically(certificates: Path) -> None:
     with running_secure_cluster(certificates, 3, "--remove-dead-after=3s") as cluster:
         first, _, third = cluster.nodes
         third.kill_and_wait()
