@@ -141,6 +141,8 @@ def test_a_rotation_of_the_ca_excludes_a_stolen_host_and_nobody_else(tmp_path):
 
         admin.run("rm -r secure/node3; ./anchor.pyz secure add ./secure --node node3=localhost")
         admin.copy_to(stolen)
+        wait_for_log(kept, step := f"member add node3 {stolen.address}")
+        admin.run(f"./anchor.pyz {step}")
         cluster.wait_until_healthy()
         wait_for_log(kept, audit_record)
 
