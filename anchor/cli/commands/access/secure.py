@@ -18,6 +18,7 @@ from anchor.cli.parse.subcommands import CommandLine, LocalSubcommand, Syntax
 from anchor.cli.terminal.errors import fail, print_note
 from anchor.cli.terminal.output import ERROR, OK, USAGE, ask, may_ask
 from anchor.cli.usage.help import Help
+from anchor.conventions.effects import Effect
 from anchor.conventions.files import read_pem
 from anchor.conventions.text import printable
 from anchor.security.names import (
@@ -156,13 +157,14 @@ def _rotate(plan: RunSecure) -> int:
     command = f"anchor.pyz secure rotate {shlex.quote(_display_path(plan.directory))} --step"
     if step not in {taken, taken + 1}:
         state = f"step {taken} of 3 is the last one taken" if taken else "no rotation is under way"
-        reason = f"--step {step}: {state}, so nothing was changed; the next step is: "
-        return fail("secure rotate", f"{reason}{command} {taken + 1}", ERROR)
+        reason = Effect.NONE.explain(f"--step {step}: {state}", "changed")
+        return fail("secure rotate", f"{reason}; the next step is: {command} {taken + 1}", ERROR)
     if taken and plan.step is None:
         distributed = f"every node and client use the files of step {taken}"
         question = f"Step {step} locks out those with older files. Does {distributed}?"
         if not (may_ask() and ask(question)):
-            reason = f"nothing was changed; first let {distributed}, and then run: {command} {step}"
+            advice = f"first let {distributed}, and then run: {command} {step}"
+            reason = f"{Effect.NONE.phrase('changed')}; {advice}"
             return fail("secure rotate", reason, ERROR if may_ask() else USAGE)
     if step > taken:
         rotation.take_next_step()
