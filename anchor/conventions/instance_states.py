@@ -38,6 +38,10 @@ if TYPE_CHECKING:
 
 PREFIX = b"instance-states/"
 STATES = HEALTHY, FAILING, LOST, MAINTENANCE = "healthy", "failing", "lost", "maintenance"
+DOWN, DEGRADED, STOPPED = "down", "degraded", "stopped"
+VERDICTS = DOWN, DEGRADED, MAINTENANCE, STOPPED, HEALTHY
+"""What a service can be, from worst to best. Only ``HEALTHY`` counts as ok."""
+PROBLEMS = DOWN, DEGRADED
 
 TTL_SECONDS = INSTANCE_TTL_SECONDS  # of an instance's key, by default
 FORGET_SECONDS = 24 * 3600  # the TTL of a record
@@ -103,6 +107,17 @@ class InstanceState:
         """Return the instance and its state for JSON."""
         since = self.since and instances.format_time(self.since)
         return self.instance.fields() | {"state": self.state, "since": since, "output": self.output}
+
+
+def verdict_of(counts: Mapping[str, int]) -> str:
+    """Return a service's verdict from the number of its instances in each state.
+
+    Every view shows this verdict. A service that an operator has taken out is neither a problem
+    nor ok.
+    """
+    if counts.get(FAILING) or counts.get(LOST):
+        return DEGRADED if counts.get(HEALTHY) else DOWN
+    return next((state for state in (HEALTHY, MAINTENANCE) if counts.get(state)), STOPPED)
 
 
 def state_prefix(prefix: bytes) -> bytes:

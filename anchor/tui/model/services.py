@@ -5,14 +5,21 @@ from __future__ import annotations
 import enum
 import os
 import shlex
-from collections import defaultdict
+from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.agent.delivery.rollout.survey import Survey, find_rollouts, if_available
 from anchor.client import Refused, internal
 from anchor.client.partial_listing import readable_values
 from anchor.conventions import instances, rollouts
-from anchor.conventions.instance_states import HEALTHY, MAINTENANCE, state_prefix, states_of
+from anchor.conventions.instance_states import (
+    DOWN,
+    HEALTHY,
+    MAINTENANCE,
+    state_prefix,
+    states_of,
+    verdict_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -102,12 +109,8 @@ def service_rows(found: Iterable[InstanceState]) -> Iterator[Row]:
         services[each.instance.service].append(row)
     for name, rows in services.items():
         members = _problems_first(rows)
-        if all(each.state != HEALTHY for each in members):
-            state, severity = "down", Severity.FAILURE
-        elif members[0].severity is Severity.FAILURE:
-            state, severity = "degraded", Severity.WARNING
-        else:
-            state, severity = HEALTHY, Severity.NONE
+        state = verdict_of(Counter(each.state for each in members))
+        severity = {DOWN: Severity.FAILURE, HEALTHY: Severity.NONE}.get(state, Severity.WARNING)
         key = os.fsencode(instances.PREFIX + name)
         yield Row(key, "service", name, state, severity, _first_problem(members), members=members)
 
