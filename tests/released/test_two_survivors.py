@@ -64,6 +64,14 @@ def test_doctor_names_the_longer_survivor_whose_recovery_keeps_its_writes(cluste
         advice = " ".join(each["advice"] for each in problems)
         assert "firewalls" not in advice
         assert "peer port" not in advice
+    last_term = shorter.status()["term"] + 2
+
+    def has_won_again():
+        for node in (shorter, longer):
+            assert node.request("GET", "/readyz")[0] == 503
+        return shorter.status()["term"] >= last_term
+
+    eventually("the shorter survivor has won two more elections", has_won_again)
 
     cluster.kill_all()
     words = shlex.split(finding["command"])

@@ -63,7 +63,7 @@ def _check_leader(cluster: Cluster, share: str) -> list[Finding]:
             "Fix the other findings first. Then see 'The leader cannot commit'",
             deployment_of(cluster).subcommand("help", "troubleshooting"),
         )
-        return [Finding(Result.FAIL, stall, [cluster.leader_id], fix)]
+        return [Finding(Result.FAIL, stall, [cluster.leader_id], fix, is_provisional=True)]
     if flapping := [i for i, document in cluster.documents.items() if document["is_flapping"]]:
         advice = "Give the members more CPU time, faster disks and a stable network, or else"
         message = f"the leader changes often; {cluster.leader_id} leads for now"

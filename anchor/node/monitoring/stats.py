@@ -46,7 +46,9 @@ class NodeStats:
         )
         self.syncs = SyncTimer(events, election_timeout_seconds / 2)
         self.apply_lag = ApplyLag()
-        self.commit_stall = CommitStall(replica, events, election_timeout_seconds)
+        self.commit_stall = CommitStall(
+            replica, events, election_timeout_seconds, lambda: self.leader_commit_index
+        )
         self.hub_lag = LoopLag(events, election_timeout_seconds)
         self.stalls = StallMonitor()
         self.installed_snapshots = 0

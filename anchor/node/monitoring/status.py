@@ -17,6 +17,7 @@ def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[st
     """Return the status as a JSON object. ``/openapi.json`` describes the fields."""
     raft = node.raft
     local = node.membership.local
+    stall = node.stats.commit_stall.reason if raft.role is Role.LEADER else ""
     return {
         "node_id": raft.id,
         "role": role_of(raft, raft.id),
@@ -28,7 +29,7 @@ def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[st
         "cluster_id": node.membership.cluster_id,
         # Set if the node seems to belong to another cluster; its member list is then wrong too.
         "wrong_cluster": node.membership.single_node.reason or None,
-        **({"commit_stall": stall} if (stall := node.stats.commit_stall.reason) else {}),
+        **({"commit_stall": stall} if stall else {}),
         "applied_index": node.machine.applied_index,
         "last_log_index": raft.last_log_index,
         "first_log_index": node.log.first_index(),

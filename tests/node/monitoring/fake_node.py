@@ -20,11 +20,11 @@ from tests.support.node.replicas import DictStore, World
 
 
 class FakeNode:
-    """n1, the leader of three members, with a disk that the test controls."""
+    """A member of three, with a disk that the test controls. By default it is n1, the leader."""
 
-    def __init__(self) -> None:
-        self.world = World()
-        self.replica = self.world.elect("n1")
+    def __init__(self, world: World | None = None, member_id: str = "n1") -> None:
+        self.world = world or World()
+        self.replica = world.replicas[member_id] if world else self.world.elect(member_id)
         self.raft: Any = self.replica.raft
         self.events = Events()
         self.machine = NodeMachine(DictStore())
@@ -73,7 +73,7 @@ class FakeNode:
             single_node=SimpleNamespace(reason=""),
             addresses=SimpleNamespace(reason=""),
             address_family=SimpleNamespace(reason=""),
-            joiner=SimpleNamespace(reason=""),
+            joiner=SimpleNamespace(reason="", is_barred=False),
             bootstrap=SimpleNamespace(reason=""),
             new_voter=SimpleNamespace(check=lambda: ""),
             dead_members=SimpleNamespace(removed_count=0),

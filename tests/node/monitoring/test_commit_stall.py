@@ -107,3 +107,15 @@ def test_excluding_nospace_hides_only_a_stall_that_full_disks_cause(node: Leader
     node.world.slow_disks = {"n2", "n3"}
     put(node.replica, b"k")
     assert failed_etcd_names() == [""]
+
+
+def test_a_stalled_leader_is_not_ready_again_because_of_an_election(node: Leader) -> None:
+    node.world.slow_disks = {"n2", "n3"}
+    put(node.replica, b"k")
+    node.run(4)
+    node.raft.step_down()
+    node.run(0.2)
+    node.raft.become_candidate()
+    node.raft.become_leader()
+    assert node.failed() == STALLED
+    assert [each.etcd_name for each in node.health() if not each.passed] == ["linearizable_read"]
