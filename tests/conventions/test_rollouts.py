@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.conventions.rollouts import Attempt, Status, host_states
+from anchor.conventions.rollouts import Attempt, Status, host_states, state_of
 
 OLD, NEW = {"app/": "old"}, {"app/": "new"}
 FAILURE = Attempt("1", "a", prefixes=NEW, changed=["app/"], error="why", process="p")
@@ -42,3 +42,10 @@ def test_each_host_has_a_state_with_regard_to_the_current_keys(name):
     statuses, failures, expected = ROLLOUT_CASES[name]
     hosts = host_states(statuses, failures, NEW)
     assert " ".join(each.state + ("!" if each.is_obstacle else "") for each in hosts) == expected
+
+
+def test_a_failure_stays_while_its_host_replaces_it_after_another_try():
+    hosts = [Status("a", "failed", prefixes=NEW, attempt="earlier", process="p")]
+    assert state_of(host_states(hosts, [FAILURE], NEW)) == "failed"
+    assert state_of(host_states(hosts, [], NEW)) == "waiting", "after --retry"
+    assert state_of(host_states(hosts, [FAILURE], OLD)) == "waiting"
