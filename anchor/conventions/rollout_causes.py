@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
     from contextlib import AbstractContextManager
 
+MAX_WRITES = 20  # that a cause lists; each takes a search of the history
+
 
 class _Change(Protocol):
     @property
@@ -49,18 +51,29 @@ class History[Change: _Change](Protocol):
 
 
 class Cause[Change: _Change](NamedTuple):
-    """The change of the keys on which a host has failed. It may consist of several writes."""
+    """The writes since the last good keys of a host that has failed. Any may be the bad one.
+
+    That includes those that other hosts run, because another kind of host may ignore a key.
+    """
 
     revision: int  # of the last write
     last: Change | None  # that write, unless it is compacted
     first: Change | None  # the write that ended the good keys, if those can be restored
     prefixes: list[str]  # those that have changed
     good: int  # a revision of the last good keys, or 0
+    writes: tuple[Change, ...] = ()  # one for each revision in the history, oldest first
+    is_truncated: bool = False  # ``writes`` has only the newest
 
     @property
     def first_revision(self) -> int:
         """The revision with which the change began. No keys have worked since."""
         return self.first.revision if self.first else self.revision
+
+    @property
+    def heading(self) -> str:
+        """The sentence that introduces several ``writes``."""
+        end = f". These are the last {len(self.writes)}:" if self.is_truncated else ":"
+        return f"Any write since the failed host's last good keys may be the cause{end}"
 
 
 class Command(NamedTuple):
@@ -109,8 +122,12 @@ class Snapshot(NamedTuple):
     ) -> Cause[Change] | None:
         """Return the change on which a host has failed, or None if its keys have not changed."""
         failure = self.failures.get(obstacle.attempt) or self._render_failure(obstacle, history)
-        if not failure.changed:
-            return None
+        cause = self._range_of(failure, history) if failure.changed else None
+        return cause and _with_writes(cause, history)
+
+    def _range_of[Change: _Change](
+        self, failure: Attempt, history: History[Change]
+    ) -> Cause[Change] | None:
         revision = failure.version or failure.revision or self.revision
         cause: Cause[Change] = Cause(revision, None, None, failure.changed, failure.good)
         with history.if_available():
@@ -148,6 +165,8 @@ class Snapshot(NamedTuple):
     ) -> Iterator[Step]:
         """Yield what an operator can do about the failure of the rollout ``name``."""
         host = printable(obstacle.host)
+        if obstacle.attempt:
+            yield Step(log_hint(host))
         if 0 < self.failures.get(obstacle.attempt, Attempt()).until < NEVER:
             yield Step("The crashes may have another cause, so one host will try the change again.")
         if obstacle.state == BROKEN:
@@ -157,10 +176,40 @@ class Snapshot(NamedTuple):
             )
         elif cause is None:
             yield Step(f"The keys have not changed. Correct the template or the command of {host}.")
+        if cause and cause.is_truncated:
+            yield from (Step("To list all its writes:", each) for each in _log_commands(cause))
         if cause:
             yield from _revert_steps(cause)
         if obstacle.attempt:
             yield Step("To try again:", Command(command_words("rollout", name, "--retry")))
+
+
+def log_hint(host: str) -> str:
+    """Say where a command's output is. No record has it, because it may quote a secret."""
+    return f"For the output of its command, read the log of sync or exec on {host}."
+
+
+def _with_writes[Change: _Change](cause: Cause[Change], history: History[Change]) -> Cause[Change]:
+    """Add the writes, back to the good keys. If there never were any, add only the last write."""
+    writes, write = [], cause.last
+    while write and len(writes) < MAX_WRITES:
+        writes.append(write)
+        until, write = write.revision - 1, None
+        if 0 < cause.good < until:
+            with history.if_available():
+                found = filter(None, (history.last_change(each, until) for each in cause.prefixes))
+                later = (each for each in found if each.revision > cause.good)
+                write = max(later, key=lambda each: each.revision, default=None)
+    return cause._replace(writes=tuple(reversed(writes)), is_truncated=write is not None)
+
+
+def _log_commands[Change: _Change](cause: Cause[Change]) -> list[Command]:
+    flags: tuple[str, ...] = "--until", str(cause.revision)
+    if cause.first:  # Otherwise the good revision is compacted.
+        flags = "--since", str(cause.good), *flags
+    if key := _single_key(cause):
+        return [Command(command_words("log", key, "--exact", *flags))]
+    return [Command(command_words("log", prefix, *flags)) for prefix in cause.prefixes]
 
 
 def _retained_good_revision[Change: _Change](failure: Attempt, history: History[Change]) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.rollout_causes import log_hint
 from anchor.conventions.rollouts import BROKEN
 from anchor.conventions.text import printable
 from anchor.diagnostics.checks.coverage import unchecked_keys
@@ -24,7 +25,7 @@ def check_rollouts(cluster: Cluster) -> list[Finding]:
         name, host = (printable(each[field], _SHOWN_CHARACTERS) for field in ("name", "host"))
         kind = "the broken host " if each["state"] == BROKEN else ""
         command = client_command(cluster, "rollout", each["name"])
-        fix = Fix("See the error, the change and how to take it back", command)
+        fix = Fix(f"{log_hint(host)} See the error, the writes and how to undo them", command)
         message = f"the rollout '{name}' has failed on {kind}{host}"
         findings.append(Finding(Result.WARN, message, fix=fix))
     for each in search.get("paused", ()):
@@ -34,7 +35,9 @@ def check_rollouts(cluster: Cluster) -> list[Finding]:
     for each in search.get("broken", ()):
         name, host = (printable(each[field], _SHOWN_CHARACTERS) for field in ("name", "host"))
         others = f" and {each['others']} more" if each["others"] else ""
-        fix = Fix("See the error", client_command(cluster, "rollout", each["name"]))
+        fix = Fix(
+            f"{log_hint(host)} See the error", client_command(cluster, "rollout", each["name"])
+        )
         message = f"the rollout '{name}' continues without the broken host {host}{others}"
         findings.append(Finding(Result.WARN, message, fix=fix))
     findings += unchecked_keys(cluster, "rollouts", "rollout")

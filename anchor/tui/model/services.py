@@ -131,8 +131,9 @@ def _read_rollout(client: Client, name: str) -> Row:
 
 def _advice(cause: Cause | None, steps: Iterable[Step], endpoint: str) -> Iterator[str]:
     """Yield the lines. A command names the endpoint, so that it cannot change another cluster."""
-    write = cause and (cause.first or cause.last)
-    if write and (write.author or write.message):
+    if cause and len(cause.writes) > 1:
+        yield cause.heading
+    for write in cause.writes if cause else ():
         author = f", by {write.author}" if write.author else ""
         yield f"Revision {write.revision}{author}: {write.message or 'no message'}"
     for text, command in steps:
@@ -149,7 +150,10 @@ def rollout_row(name: str, hosts: Sequence[rollouts.Status], cause: Cause | None
     severity = min((each.severity for each in members), default=Severity.NONE)
     detail = _first_problem(members) if members else "no host is running"
     if cause:
-        detail = f"revision {cause.first_revision}: {detail}"
+        last = cause.revision
+        first = min([cause.first_revision, *(each.revision for each in cause.writes)])
+        span = f"revision {last}" if first == last else f"revisions {first} to {last}"
+        detail = f"{span}: {detail}"
     state = rollouts.state_of(hosts)
     return Row(rollouts.root_of(name), "rollout", name, state, severity, detail, members=members)
 

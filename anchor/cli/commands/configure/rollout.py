@@ -182,12 +182,11 @@ def _shortfalls(hosts: Sequence[Status], min_hosts: int) -> Iterator[str]:
 
 
 def _describe_cause(cause: Cause) -> Iterator[str]:
-    origin = show_origin(cause.last) if cause.last else ""
-    if cause.first and cause.first.revision != cause.revision:
-        first = f"{cause.first.revision}{show_origin(cause.first)}"
-        yield f"The failed change began with revision {first}."
-        yield f"It includes the later writes up to revision {cause.revision}{origin}."
+    if len(cause.writes) > 1:
+        yield cause.heading
+        yield from (f"  revision {each.revision}{show_origin(each)}" for each in cause.writes)
     else:
+        origin = show_origin(cause.last) if cause.last else ""
         yield f"The failed change is revision {cause.revision}{origin}."
 
 
@@ -206,6 +205,8 @@ def _cause_as_json(plan: RunSubcommand, cause: Cause) -> dict[str, object]:
     return {
         "revision": cause.revision,
         "first_revision": cause.first_revision,
+        "revisions": [each.revision for each in cause.writes],
+        "truncated": cause.is_truncated,
         "author": cause.last.author if cause.last else None,
         "message": cause.last.message if cause.last else None,
         "commands": [_arguments(plan, each) for each in commands],

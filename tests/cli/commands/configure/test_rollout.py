@@ -19,6 +19,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.remote.routes import fetch
 from anchor.client import Client
+from anchor.conventions.rollout_causes import MAX_WRITES
 from anchor.conventions.rollouts import Attempt, Probation, Status, Version, encode, proven_key
 from anchor.tui.model.services import read_overview
 from tests.support.cluster.processes import running_cluster
@@ -153,7 +154,9 @@ def test_the_printed_commands_take_back_several_writes(anchor, records, is_relea
     assert (change["revision"], change["message"]) == (last, "Add it")
     assert change["first_revision"] == first
     text = take_back(anchor, records)
-    assert re.search(rf"revision {first} \(.*, by .*Tune it.*\n.*revision {last} .*Add it", text)
+    assert re.search(
+        rf"revision {first} \(.*, by .*Tune it.*\n(.*\n)+.*revision {last} .*Add it", text
+    )
     assert records.client.get("unrelated") == records.name.encode()
     assert "--wait expired" in anchor("rollout", records.name, "--wait=0").err
 
@@ -172,6 +175,51 @@ def test_a_compaction_matters_only_if_it_discards_the_good_keys(anchor, records,
     text = anchor("rollout", records.name).err
     assert "no longer in the history" in text
     assert "To take it back" not in text
+    assert_served_alike(anchor, records)
+
+
+def test_each_view_lists_the_bad_write_after_one_that_another_host_runs(anchor, records):
+    good = records.put("fine", key="other")
+    records.status("c", "current")
+    shared = records.client.put(f"{records.common}k", "fine").revision
+    bad = records.put("bad")
+    records.fail()
+    records.put("after the attempt", key="other")
+    records.client.delete(f"{records.name}/hosts/a")
+    records.status("b", "held", ID)
+    expected = [str(each) for each in (good, shared, bad)]
+    (row,) = (each for each in read_overview(records.client).rows if each.name == records.name)
+    assert row.detail.startswith(f"revisions {good} to {bad}: ")
+    for text in "\n".join(row.advice), take_back(anchor, records):
+        assert re.findall(r"(?im)^ *revision (\d+)", text) == expected
+        assert "read the log of sync or exec on a." in text
+
+
+@pytest.mark.parametrize("count", [MAX_WRITES, MAX_WRITES + 1])
+def test_a_command_lists_the_writes_if_they_are_too_many(anchor, records, count):
+    revisions = [records.put(f"bad{number}") for number in range(count)]
+    records.fail()
+    change = json.loads(anchor("rollout", records.name, "--json").out)["change"]
+    assert (change["first_revision"], change["revisions"]) == (
+        revisions[0],
+        revisions[-MAX_WRITES:],
+    )
+    commands = re.findall("To list all its writes: anchor.pyz (.*)", take_back(anchor, records))
+    assert len(commands) == change["truncated"] == (count > MAX_WRITES)
+    for command in commands:
+        lines = anchor(*shlex.split(command), "--json").out.splitlines()
+        assert [json.loads(each)["revision"] for each in lines] == revisions
+
+
+def test_the_retained_writes_are_listed_if_the_good_keys_are_compacted(anchor, records):
+    records.put("lost")
+    records.compact()
+    revisions = [records.put("bad"), records.put("fine", key="other")]
+    records.fail()
+    assert (
+        json.loads(anchor("rollout", records.name, "--json").out)["change"]["revisions"]
+        == revisions
+    )
     assert_served_alike(anchor, records)
 
 
