@@ -75,4 +75,5 @@ def untrusted_tokens(accounts: Accounts, now: float) -> list[bytes]:
         for token_hash, token in tokens.items()
         if token_hash not in registered and is_untrusted(token) and not token.has_expired(now)
     ]
+    hashes.sort(key=lambda each: tokens[each].created)
     return sorted(hashes, key=lambda each: tokens[each].user not in accounts.administrators)
