@@ -144,14 +144,19 @@ def pairs_below(directory: Path) -> list[tuple[Path, tuple[str, str]]]:
     pairs = [
         (subdirectory, files)
         for files in (names.NODE_FILES, names.USER_FILES)
-        for subdirectory in sorted(directory.iterdir())
-        if exists(subdirectory / files[0])
+        for subdirectory in _subdirectories_with(directory, files[0])
     ]
     if not pairs:
         raise PkiError(
             f"{directory} has no subdirectory with a certificate; create one with secure add"
         )
     return pairs
+
+
+def _subdirectories_with(directory: Path, name: str) -> list[Path]:
+    """Raises OSError for one that cannot be searched, so that no node is skipped."""
+    own = (each for each in glob(directory, "*") if each.name != "lost+found")
+    return sorted(each for each in own if exists(each / name))
 
 
 def renew_pair(ca: CertificateAuthority, subdirectory: Path, files: tuple[str, str]) -> None:
@@ -177,7 +182,7 @@ def replace_administrator(directory: Path) -> list[Path]:
     ``directory`` may itself be a node's directory, so that an operator with access to the machine
     can recover. It may also be a new directory, for nodes whose certificates are elsewhere.
     """
-    subdirectories = sorted(d for d in glob(directory, "*") if exists(d / names.ADMIN_HASH_FILE))
+    subdirectories = _subdirectories_with(directory, names.ADMIN_HASH_FILE)
     new_files = _new_admin_files()
     if not exists(directory):
         create_directory(directory, _GITIGNORE | new_files)

@@ -57,8 +57,8 @@ def recipients_to_keep(settings: Settings, identities: Sequence[object]) -> tupl
     if settings.backup_to is None:
         return tuple(str(each.to_public()) for each in identities if hasattr(each, "to_public"))
     problem = (
-        "the cluster's backups were encrypted, but this node has no --backup-recipient, so it "
-        f"would write all keys unencrypted to {settings.backup_to}"
+        "this backup or the cluster's latest is encrypted, but this node has no "
+        f"--backup-recipient, so it would write all keys unencrypted to {settings.backup_to}"
     )
     if may_ask() and ask(f"warning: {problem}. Continue?"):
         return ()

@@ -132,7 +132,7 @@ class SecretOutput:
     def __init__(self, *, may_be_log: bool = True) -> None:
         self.is_exposed = False
         """Whether the output is a file that every user can read."""
-        self._may_change_mode = False
+        self._may_change_mode = self._may_report = False
         with suppress(ImportError, OSError):  # Windows
             import fcntl  # noqa: PLC0415
 
@@ -142,6 +142,8 @@ class SecretOutput:
             is_log = status.st_size or (may_be_log and is_appended_to)
             self.is_exposed = bool(stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IROTH)
             self._may_change_mode = self.is_exposed and not is_log
+            # After 2>&1, a message would become part of the secret.
+            self._may_report = not os.path.sameopenfile(output, 2)
 
     def protect(self) -> None:
         """Give the file of ``> FILE`` the mode 600 if everybody may read it, and report that."""
@@ -152,10 +154,12 @@ class SecretOutput:
             try:
                 os.fchmod(output, _PRIVATE)
             except OSError as error:  # a file of another user
-                print_error(f"warning: every user can read the output file: {error.strerror}")
+                if self._may_report:
+                    print_error(f"warning: every user can read the output file: {error.strerror}")
             else:
                 self.is_exposed = False
-                _report_mode("the output file", before, _PRIVATE)
+                if self._may_report:
+                    _report_mode("the output file", before, _PRIVATE)
 
 
 def _report_mode(name: str, before: int, after: int) -> None:

@@ -184,13 +184,20 @@ class CacheFile:
 
     def _limit_bytes(self) -> int:
         """Only a file that starts like a cache may be large, so a wrong one is never loaded."""
-        return MAX_FILE_BYTES if self._is_other_file() else MAX_WRITTEN_BYTES
+        with self.path.open("rb") as file:
+            return MAX_WRITTEN_BYTES if _START.match(file.read(_START_BYTES)) else MAX_FILE_BYTES
 
     def _is_other_file(self) -> bool:
-        """Return whether the file has content that no release has written as a cache."""
+        """Return whether the file has content, and no release has written that as a cache.
+
+        ``{}`` is a placeholder, and a crash can leave zeros.
+        """
         with self.path.open("rb") as file:
             start = file.read(_START_BYTES)
-        return bool(start) and not _START.match(start)
+            if _START.match(start):
+                return False
+            content = start + file.read(MAX_FILE_BYTES)
+        return len(content) > MAX_FILE_BYTES or bool(content.strip(b"{} \t\r\n\0"))
 
     def _prefix_names(self) -> list[str]:
         # ``os.fsdecode`` does the same, except that it rejects arbitrary bytes on Windows.

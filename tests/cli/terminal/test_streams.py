@@ -143,3 +143,12 @@ def test_dev_stdout_is_appended_to_and_gets_only_the_data(
         subprocess.run(command, stdout=file, stderr=subprocess.PIPE, env=environment(), check=False)
     assert collected.read_bytes() == b"before\n" + sent
     assert list(tmp_path.iterdir()) == [collected]
+
+
+@pytest.mark.system
+def test_the_report_of_a_mode_does_not_become_part_of_the_secret(tmp_path):
+    program = "from anchor.cli.terminal.streams import *; SecretOutput().protect(); print('pw')"
+    with old_file(tmp_path, 0o644).open("w") as file:
+        subprocess.run([sys.executable, "-c", program], stdout=file, stderr=file, check=True)
+    written = Path(file.name)
+    assert (written.read_text(), stat.S_IMODE(written.stat().st_mode)) == ("pw\n", 0o600)

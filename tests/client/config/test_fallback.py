@@ -19,7 +19,9 @@ def test_a_large_file_that_is_no_cache_is_neither_loaded_nor_replaced(tmp_path):
     assert cache.path.stat().st_size == MAX_FILE_BYTES + 1
 
 
-@pytest.mark.parametrize("text", ["", '{"revision": 1, "prefixes": [', '{"prefixes": []}'])
+@pytest.mark.parametrize(
+    "text", ["", "{}\n", "\0" * 80, '{"revision": 1, "prefixes": [', '{"prefixes": []}']
+)
 def test_an_empty_damaged_or_old_cache_is_replaced(tmp_path, text):
     cache = CacheFile(tmp_path / "cache", [b"app/"], "keys")
     cache.path.write_text(text)

@@ -209,7 +209,7 @@ def _check_kind_of_file(name: str) -> None:
     if is_standard_output(name):
         return
     path, start = Path(name), _start_of(name)
-    is_export = _EXPORTED_LINE.match(start)
+    is_export = start is None or _EXPORTED_LINE.match(start)
     if _OTHER_SUFFIX.search(path.name.lower()):
         reason = (
             f"export writes JSON lines, although the file is named {path.name}; "
@@ -234,10 +234,12 @@ def _check_emptying(plan: RunSubcommand, name: str, content: bytes) -> None:
         raise OSError(errno.EEXIST, reason, name)
 
 
-def _start_of(name: str) -> bytes:
-    """Return the first bytes of the file that the export would replace. There may be none."""
+def _start_of(name: str) -> bytes | None:
+    """Return the first bytes of the file to be replaced, or None if it is unreadable."""
     if is_standard_output(name) or not is_file(Path(name)):
         return b""
+    if not os.access(name, os.R_OK):  # such as the export of a run with sudo
+        return None
     with Path(name).open("rb") as file:
         return file.read(1 << 16)
 
