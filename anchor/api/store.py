@@ -39,6 +39,7 @@ class ApiStore(Store):
     user_admin: UserAdmin
     issuer_keys: IssuerKeys
     submit_as: SubmitAs
+    unrestricted: Store  # for work that callers share, and of which each gets only its part
 
 
 def with_authorization(
@@ -81,6 +82,7 @@ def with_authorization(
         user_admin=user_admin,
         issuer_keys=issuer_keys,
         submit_as=auditor.with_caller(requests.submit_as) if auditor else requests.submit_as,
+        unrestricted=store,
     )
 
 

@@ -1,24 +1,28 @@
 """Summarizes ``doctor``'s searches of the keys, for the first screen of the console and dashboard.
 
 Each topic gets a few words, so that all fit on one line of 80 columns. A topic passes only if its
-search is complete and current.
+search is complete and current, has found something, and has seen all of that work.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
+from anchor.conventions.instance_states import DOWN, PROBLEMS, verdict_of
 from anchor.conventions.text import counted, joined, printable
+from anchor.event_loop.yielding import yielding
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-RESULTS = FAIL, WARN, UNKNOWN, DENIED, PASS = "fail", "warn", "unknown", "denied", "pass"
+RESULTS = "fail", "warn", "unknown", "denied", "neutral", "pass"
 """From worst to best."""
+FAIL, WARN, UNKNOWN, DENIED, NEUTRAL, PASS = RESULTS
+GAPS = DENIED, "limit", "busy"
+"""The reasons for which a search may have missed a problem."""
 
-_MAX_COUNT = 20  # A search may stop there.
 _MAX_NAMES, _MAX_NAME_CHARACTERS = 3, 60
+_NO_LEADER = {"leader": "the node knows no leader"}
 
 type _Search = Mapping[str, Any]
 
@@ -35,15 +39,13 @@ def summarize(searches: Mapping[str, _Search], *, has_leader: bool) -> list[dict
     for noun, find in ("rollout", _rollouts), ("job", _jobs), ("service", _services):
         topic = f"{noun}s"
         search = searches[topic]
-        if problems := [*find(search)]:
+        if problems := [*yielding(find(search))]:
             result, summary, detail = _describe(noun, problems)
-        elif gap := _gap_of(search, has_leader=has_leader):
-            result, detail = gap
-            summary = f"{topic} not checked"
-        elif count := search.get("without_outcome"):  # They are new, or do not report one.
-            result, summary, detail = PASS, f"no {noun} failure", f"{count} without an outcome"
+        elif gaps := gaps_of(search) or ({} if has_leader else _NO_LEADER):
+            reason, detail = next(iter(gaps.items()))
+            result, summary = DENIED if reason == DENIED else UNKNOWN, f"{topic} not checked"
         else:
-            result, summary, detail = PASS, f"{topic} ok", ""
+            result, summary, detail = _describe_ok(noun, search["ok"], search["total"])
         topics.append({"topic": topic, "result": result, "summary": summary, "detail": detail})
     return sorted(topics, key=lambda each: RESULTS.index(each["result"]))
 
@@ -52,27 +54,35 @@ def _describe(noun: str, problems: list[_Problem]) -> tuple[str, str, str]:
     """Count and name the failures, or the warnings if nothing has failed."""
     worst = [each for each in problems if each.result == FAIL] or problems
     names = sorted({each.name for each in worst})
-    count = counted(len(names), noun) if len(names) < _MAX_COUNT else f"{_MAX_COUNT}+ {noun}s"
     result, _, state = worst[0]
     if any(each.state != state for each in worst):
         state = "failing" if result == FAIL else "degraded"
     shown = [printable(name, _MAX_NAME_CHARACTERS) for name in names[:_MAX_NAMES]]
     if len(names) > _MAX_NAMES:
         shown.append("others")
-    return result, f"{count} {state}", joined(shown)
+    return result, f"{counted(len(names), noun)} {state}", joined(shown)
 
 
-def _gap_of(search: _Search, *, has_leader: bool) -> tuple[str, str] | None:
-    """Return why a search may have missed a problem."""
+def _describe_ok(noun: str, ok: int, total: int) -> tuple[str, str, str]:
+    """Count what has been seen to work. The detail says that other names were not searched."""
+    scope = f"below {noun}s/"
+    if not total:
+        return NEUTRAL, f"no {noun}s", scope
+    if ok < total:
+        return NEUTRAL, f"{ok} of {counted(total, noun)} ok", f"no failure {scope}"
+    return PASS, f"{counted(total, noun)} ok", scope
+
+
+def gaps_of(search: _Search) -> dict[str, str]:
+    """Return the ``GAPS`` that a search has, each with a clause for people."""
+    gaps = {}
     if denied := search.get("denied"):
-        return DENIED, f"you may not read all of {joined(denied)}"
-    if not has_leader:
-        return UNKNOWN, "the node knows no leader"
-    if not search["is_current"]:
-        return UNKNOWN, "the node is busy"
+        gaps[DENIED] = f"you may not read all of {joined(denied)}"
     if search.get("is_truncated"):
-        return UNKNOWN, "there are too many keys"
-    return None
+        gaps["limit"] = "there are too many records"
+    if not search.get("is_current"):
+        gaps["busy"] = "the node is busy"
+    return gaps
 
 
 def _rollouts(search: _Search) -> Iterator[_Problem]:
@@ -89,8 +99,6 @@ def _jobs(search: _Search) -> Iterator[_Problem]:
 
 
 def _services(search: _Search) -> Iterator[_Problem]:
-    for name, counts in search.get("counts", {}).items():
-        if not counts[HEALTHY]:
-            yield _Problem(FAIL, name, "down")
-        elif counts[FAILING] or counts[LOST]:
-            yield _Problem(WARN, name, "degraded")
+    for name, counts in yielding(search.get("counts", {}).items()):
+        if (verdict := verdict_of(counts)) in PROBLEMS:
+            yield _Problem(FAIL if verdict == DOWN else WARN, name, verdict)

@@ -1,6 +1,6 @@
 """Reads rollouts from a node's own state, with the caller's permissions.
 
-It reads one page of records, and one page of each of a few prefixes. All reads raise NodeError.
+It reads one page of records, and one page of each of their prefixes. All reads raise NodeError.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from anchor.conventions.rollouts import (
     parse_record,
     pause_reasons,
 )
-from anchor.event_loop.yielding import Yielder
+from anchor.event_loop.yielding import Yielder, yielding
 from anchor.fsm import ListedKey, ListQuery
 from anchor.node.consistency import Consistency
 from anchor.node.reads.history import HistoryRequest
@@ -31,14 +31,16 @@ from anchor.replica.errors import BeforeHistory, Compacted, FutureRevision
 from anchor.security.permissions import prefix_range, single_key_range
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
     from contextlib import AbstractContextManager
 
+    from anchor.conventions.rollouts import AnyRecord
     from anchor.fsm import KeyRange, KeyValue
     from anchor.fsm.queries import LoggedChange
     from anchor.node.store import Store
 
 MAX_KEYS = 5000
-_MAX_PREFIXES = 20
+MAX_PREFIXES = 1000
 _TIMEOUT_SECONDS = 1.0
 
 
@@ -46,51 +48,67 @@ class UnreadableError(Exception):
     """The caller may not read some keys, or there are too many for one request."""
 
 
+class Rollout:
+    """The records of one rollout. ``has_ended`` tells whether a turn's key is known to be gone."""
+
+    def __init__(
+        self, root: bytes, records: Iterable[AnyRecord | None], has_ended: Callable[[bytes], bool]
+    ) -> None:
+        self.statuses: list[Status] = []
+        self.failures: list[Attempt] = []
+        self.proven: list[Version] = []
+        for record in yielding(records):
+            if isinstance(record, Status):
+                self.statuses.append(record)
+            elif isinstance(record, Version):
+                self.proven.append(record)
+            elif isinstance(record, Attempt) and (
+                record.error or has_ended(root + TURN + os.fsencode(record.id))
+            ):
+                self.failures.append(record.ended())
+
+    def snapshot(self, revision: int, digest: Callable[[str], str | None]) -> tuple[Snapshot, bool]:
+        """Return the state, and whether each prefix had a current ``digest`` to compare with."""
+        statuses, failures = self.statuses, self.failures
+        # For a prefix that cannot be read here, the newest status has the best digest.
+        records: list[Attempt | Status] = [*failures]
+        records += sorted(statuses, key=lambda each: each.version)
+        recorded = dict(item for each in yielding(records) for item in each.prefixes.items())
+        current = {prefix: found for prefix in yielding(recorded) if (found := digest(prefix))}
+        digests = recorded | current
+        hosts = host_states(yielding(statuses), failures, digests)
+        pauses = pause_reasons(yielding(statuses), digests)
+        snapshot = Snapshot(revision, hosts, {each.id: each for each in failures}, pauses)
+        return snapshot, len(current) == len(recorded)
+
+
 class LocalRollouts:
     """The rollouts whose records are ``within`` some ranges that the caller may read."""
 
     def __init__(self, store: Store, within: tuple[KeyRange, ...]) -> None:
-        self._store, self._yielder = store, Yielder()
-        self.statuses: dict[bytes, list[Status]] = defaultdict(list)  # each by the rollout's root
-        self.failures: dict[bytes, list[Attempt]] = defaultdict(list)
-        self.proven: dict[bytes, list[Version]] = defaultdict(list)
-        self.digests: dict[str, str | None] = {}  # of the prefixes so far; None if unreadable
+        self._store = store
+        self._digests: dict[str, str | None] = {}
         entries, end = _read_page(store, b"", within) if within else ({}, None)
-        self.revision, self.is_truncated = store.state.revision, end is not None
-        records = (parse_record(key, entry.value) for key, entry in entries.items())
-        for root, record in filter(None, records):
-            self._yielder.maybe_yield()
-            if end and end.startswith(root):  # Some of its records may be missing.
-                continue
-            if isinstance(record, Status):
-                self.statuses[root].append(record)
-            elif isinstance(record, Version):
-                self.proven[root].append(record)
-            elif isinstance(record, Attempt):
-                turn = root + TURN + os.fsencode(record.id)
-                if record.error or (turn not in entries and store.reads.may_read(turn)):
-                    self.failures[root].append(record.ended())
+        self._revision, self.is_truncated = store.state.revision, end is not None
+        records: dict[bytes, list[AnyRecord]] = defaultdict(list)
+        parsed = (parse_record(key, entry.value) for key, entry in yielding(entries.items()))
+        for root, record in filter(None, parsed):
+            if not (end and end.startswith(root)):  # Otherwise, some records may be missing.
+                records[root].append(record)
+
+        def has_ended(turn: bytes) -> bool:
+            return turn not in entries and store.reads.may_read(turn)
+
+        self.by_root = {root: Rollout(root, records[root], has_ended) for root in yielding(records)}
 
     def snapshot(self, root: bytes) -> tuple[Snapshot, bool]:
         """Return a rollout's state, and whether all current keys could be compared with it."""
-        self._yielder.maybe_yield()
-        statuses, failures = self.statuses[root], self.failures[root]
-        # For a prefix that cannot be read here, the newest status has the best digest.
-        records: list[Attempt | Status] = [*failures]
-        records += sorted(statuses, key=lambda each: each.version)
-        recorded = {prefix: digest for each in records for prefix, digest in each.prefixes.items()}
-        digests = {prefix: self._digest(prefix) or digest for prefix, digest in recorded.items()}
-        hosts, pauses = host_states(statuses, failures, digests), pause_reasons(statuses, digests)
-        snapshot = Snapshot(self.revision, hosts, {each.id: each for each in failures}, pauses)
-        return snapshot, all(map(self.digests.get, recorded))
+        return self.by_root[root].snapshot(self._revision, self._digest)
 
     def _digest(self, prefix: str) -> str | None:
-        self._yielder.maybe_yield()
-        if prefix not in self.digests and len(self.digests) < _MAX_PREFIXES:
-            self.digests[prefix] = None
-            with suppress(UnreadableError):
-                self.digests[prefix] = _read_digest(self._store, prefix)
-        return self.digests.get(prefix)
+        if prefix not in self._digests and len(self._digests) < MAX_PREFIXES:
+            self._digests[prefix] = current_digest(self._store, prefix)
+        return self._digests.get(prefix)
 
 
 class LocalHistory:
@@ -155,6 +173,13 @@ def range_of(prefix: str) -> KeyRange:
     """Return the keys that a record's prefix selects (:mod:`anchor.agent.delivery.single_key`)."""
     raw = os.fsencode(prefix)
     return single_key_range(raw[:-1]) if raw[1:].endswith(b"\0") else prefix_range(raw)
+
+
+def current_digest(store: Store, prefix: str) -> str | None:
+    """Return the digest of a prefix, or None if it is unreadable or has too many keys."""
+    with suppress(UnreadableError):
+        return _read_digest(store, prefix)
+    return None
 
 
 def _readable(store: Store, prefix: str) -> tuple[KeyRange]:

@@ -33,11 +33,12 @@ def describe_rollouts(
     ranges = merge_ranges(map(prefix_range, prefixes))
     within = intersect_ranges(readable, ranges)
     found = LocalRollouts(store, within)
-    roots = sorted(each for each in {*found.statuses, *found.failures} if wanted in {None, each})
+    in_use = (root for root, each in found.by_root.items() if each.statuses or each.failures)
+    roots = sorted(root for root in in_use if wanted in {None, root})
     deadline = time.monotonic() + HISTORY_SECONDS
     return {
         "rollouts": [
-            _describe(found, root, LocalHistory(store, found.proven[root], deadline))
+            _describe(found, root, LocalHistory(store, found.by_root[root].proven, deadline))
             for root in roots[:MAX_ROLLOUTS]
         ],
         "restricted": within != ranges,

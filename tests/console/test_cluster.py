@@ -118,6 +118,16 @@ def test_one_line_leads_to_the_problems_of_applications(tabs, cluster):
     expect(page.get_by_role("heading", level=1)).to_have_text("Rollouts")
 
 
+@pytest.mark.parametrize("topic", ["jobs", "rollouts"])
+def test_an_ok_leads_only_to_the_names_that_were_checked(tabs, cluster, topic):
+    page = tabs.open(cluster.nodes[0], "cluster")
+    topics = [{"topic": topic, "result": "pass", "summary": "all ok", "detail": ""}]
+    page.route("**/applications", lambda route: route.fulfill(json={"topics": topics}))
+    page.reload()
+    page.get_by_role("link", name="all ok").click()
+    expect(page.get_by_label("Filter by prefix")).to_have_value(f"{topic}/")
+
+
 def test_the_page_outlives_the_node_that_serves_it(tabs, secure_cluster):
     node = secure_cluster.leader()
     other = next(each for each in secure_cluster.nodes if each is not node)

@@ -10,7 +10,9 @@ TOPICS = "rollouts", "jobs", "services"
 
 
 def topics(*, has_leader=True, **found):
-    searches = {name: {"is_current": True} | found.get(name, {}) for name in TOPICS}
+    searches = {
+        name: {"is_current": True, "ok": 1, "total": 1} | found.get(name, {}) for name in TOPICS
+    }
     return [
         (each["result"], each["summary"], each["detail"])
         for each in summarize(searches, has_leader=has_leader)
@@ -33,7 +35,8 @@ def jobs(*states):
 @pytest.mark.parametrize(
     ("found", "expected"),
     [
-        ({}, ("pass", "rollouts ok", "")),
+        ({}, ("pass", "1 rollout ok", "below rollouts/")),
+        ({"jobs": {"ok": 0, "total": 0}}, ("neutral", "no jobs", "below jobs/")),
         (
             {"rollouts": {"failed": named("b", "a\n"), "paused": named("c")}},
             ("fail", "2 rollouts failed", "a\\n and b"),
@@ -44,10 +47,13 @@ def jobs(*states):
         (jobs("lost", *["failed"] * 3), ("fail", "4 jobs failing", "j0, j1, j2 and others")),
         (
             services(a={"lost": 1}, b={"maintenance": 2}, c={"healthy": 1, "lost": 1}),
-            ("fail", "2 services down", "a and b"),
+            ("fail", "1 service down", "a"),
         ),
         (services(a={"healthy": 1, "failing": 1}), ("warn", "1 service degraded", "a")),
-        (services(a={"healthy": 1, "replaced": 1, "maintenance": 1}), ("pass", "rollouts ok", "")),
+        (
+            services(a={"healthy": 1, "replaced": 1, "maintenance": 1}),
+            ("pass", "1 rollout ok", "below rollouts/"),
+        ),
     ],
 )
 def test_the_worst_topic_comes_first_with_its_worst_problems(found, expected):
@@ -60,7 +66,7 @@ def test_the_worst_topic_comes_first_with_its_worst_problems(found, expected):
     [
         ({"denied": ["x/"]}, "denied", "you may not read all of x/"),
         ({"is_current": False}, "unknown", "the node is busy"),
-        ({"is_truncated": True}, "unknown", "there are too many keys"),
+        ({"is_truncated": True}, "unknown", "there are too many records"),
     ],
 )
 def test_an_incomplete_search_does_not_pass(topic, search, result, detail):
@@ -68,7 +74,11 @@ def test_an_incomplete_search_does_not_pass(topic, search, result, detail):
 
 
 def test_a_job_without_an_outcome_is_no_problem_but_is_not_called_ok():
-    assert ("pass", "no job failure", "2 without an outcome") in topics(jobs={"without_outcome": 2})
+    assert topics(jobs={"ok": 2, "total": 3})[0] == (
+        "neutral",
+        "2 of 3 jobs ok",
+        "no failure below jobs/",
+    )
 
 
 def test_a_node_without_a_leader_passes_nothing_but_still_reports_what_it_has_found():
@@ -83,5 +93,5 @@ def test_the_longest_summaries_fit_beside_the_dashboards_numeral_in_80_columns()
         **jobs(*["overdue"] * 100),
         **services(**{name: {"healthy": 1, "lost": 1} for name in names}),
     )
-    assert found[0][1] == "20+ rollouts failed"
+    assert found[0][1] == "100 rollouts failed"
     assert len(" · ".join(f"{summary} F8" for _, summary, _ in found)) <= 72

@@ -469,6 +469,28 @@ tests:
                 `anchor.pyz jobs` shows the host and the error. A successful run ends this alert.
       - {eval_time: 7m, alertname: AnchorJobProblem}
 
+  - name: a search beyond its limit alerts, but not a slow first search or a missing permission
+    interval: 15s
+    input_series:
+      - series: 'anchor_search_incomplete{job="anchor", instance="a", search="jobs", reason="limit"}'
+        values: "1x30 0x10"
+      - series: 'anchor_search_incomplete{job="anchor", instance="a", search="jobs", reason="busy"}'
+        values: "1x2 0x40"
+      - series: 'anchor_search_incomplete{job="anchor", search="rollouts", reason="denied"}'
+        values: "1x40"
+    alert_rule_test:
+      - {eval_time: 30s, alertname: AnchorSearchIncomplete}
+      - eval_time: 6m
+        alertname: AnchorSearchIncomplete
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, search: jobs, reason: limit}
+            exp_annotations:
+              summary: Problems of jobs may raise no alert (limit).
+              description: >-
+                The records exceed a limit, or a node is too busy to read them. Delete unused
+                records, or reduce the load. `anchor.pyz doctor` has the details.
+      - {eval_time: 9m, alertname: AnchorSearchIncomplete}
+
   - name: a vacancy alerts for as long as it lasts, also during an election
     interval: 15s
     input_series:

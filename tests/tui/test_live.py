@@ -114,7 +114,7 @@ def test_the_first_screen_leads_to_a_failed_job_and_the_repair_of_a_rollout(tmp_
             client.put("rollouts/a/attempts/1", rollouts.encode(attempt))
             progress = Progress(Outcome("web1", 0, 0, 3, "exited with 3"))
             client.put("jobs/tidy.ticks", Record(0, "", "", ((0, 0),), progress).encode())
-            shows(live, "1 rollout failed", "1 job failed", "services ok")
+            shows(live, "1 rollout failed", "1 job failed", "no services")
             live.dashboard.press("f6")
             shows(live, "jobs/tidy  failed", "web1 exited with 3")
             live.dashboard.press("f8")

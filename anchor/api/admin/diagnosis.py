@@ -5,7 +5,7 @@ Their status is 200 whatever the health of the cluster.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.responses import (
     bad_request,
@@ -14,9 +14,10 @@ from anchor.api.http.responses import (
 )
 from anchor.api.http.target import parse_query
 from anchor.api.store import caller_permissions
+from anchor.conventions.instance_states import PROBLEMS, verdict_of
 from anchor.diagnostics.applications import summarize
 from anchor.diagnostics.cluster import describe_cluster
-from anchor.event_loop.yielding import import_in_thread
+from anchor.event_loop.yielding import import_in_thread, yielding
 from anchor.security.permissions import single_key_range
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 
 
 _MIN_TIMEOUT_SECONDS = 1.0
+_MAX_PROBLEMS = 20  # of each kind that ``doctor`` names
 
 
 def get_cluster(store: Store, _req: falcon.Request, resp: falcon.Response) -> None:
@@ -56,11 +58,22 @@ def get_findings(
     reports = query.get("reports", b"false")
     if reports not in {b"true", b"false"}:
         raise bad_request("reports is neither true nor false")
+    found = {name: _abridged(each) for name, each in searches.results().items()}
     document = examine(
         store.admin.inspection,
         store.state.member_id,
         lambda key: caller_permissions(store).may_read(single_key_range(key)),
-        {**searches.results(), "issuers": store.issuer_keys.review()},
+        {**found, "issuers": store.issuer_keys.review()},
         with_reports=reports == b"true",
     )
     send(json_response(document), resp)
+
+
+def _abridged(search: dict[str, Any]) -> dict[str, Any]:
+    """Keep the first problems of each kind, and count those that are ``omitted``."""
+    counts = yielding(search.get("counts", {}).items())
+    lists = {name: search.get(name, ()) for name in ("problems", "failed", "paused", "broken")}
+    lists["counts"] = [each for each in counts if verdict_of(each[1]) in PROBLEMS]
+    kept = {name: type(search[name])(lists[name][:_MAX_PROBLEMS]) for name in lists.keys() & search}
+    omitted = sum(max(0, len(each) - _MAX_PROBLEMS) for each in lists.values())
+    return search | kept | {"omitted": omitted}

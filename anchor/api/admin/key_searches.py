@@ -1,127 +1,127 @@
-"""Caches what ``/metrics`` and ``/doctor`` search for in the keys.
+"""Searches the keys for ``/metrics``, ``/doctor`` and ``/applications``, once for all callers.
 
-A search covers the keys that the caller may read, in the local state. It runs on demand, and again
-only after one of its keys has changed or its result ``expires``. A search that is slow, or waits
-behind other scans, continues in the background, and the caller gets the previous result: an
-overloaded node must still deliver its metrics.
+A search reads the local state with the node's own permissions, on demand, and after its first run
+reads only what has changed. Each caller gets a *view* of it, which is computed from memory and
+depends only on keys that the caller may read. An update that is slow, or waits behind other scans,
+continues in the background, and the caller gets a view of the previous state: an overloaded node
+must still deliver its metrics.
 """
 
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
-from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
 
-from anchor.api.admin import service_counts
-from anchor.api.kv.jobs import search_jobs
+from anchor.api.admin.service_counts import ServiceSearch
+from anchor.api.kv.jobs import JobSearch
 from anchor.api.store import caller_permissions
 from anchor.event_loop.internal_errors import observe
-from anchor.event_loop.request_trace import client_address
 from anchor.event_loop.yielding import import_in_thread
-from anchor.node.consistency import Consistency
-from anchor.node.reads.history import HistoryRequest
+from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import NodeError
-from anchor.security.access_policy import current_caller
-from anchor.security.permissions import intersect_ranges, merge_ranges
+from anchor.security.permissions import intersect_ranges
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
     from anchor.api.store import ApiStore
     from anchor.fsm import KeyRange
-    from anchor.security.access_policy import Caller
+    from anchor.node.store import Store
 
 WAIT_SECONDS = 2.0
-_MAX_PERMISSION_SETS = 8
 
-type _Ranges = tuple[KeyRange, ...]
-type _Found = tuple[dict[str, Any], Sequence[KeyRange]]
-"""A search's result, and the keys on which it depends."""
+
+class Search(Protocol):
+    """The verdicts on the jobs, the services or the rollouts."""
+
+    ranges: tuple[KeyRange, ...]  # the prefixes of the records
+    is_truncated: bool
+    expires: float  # the Unix time at which a verdict can change without a write
+
+    def update(self, store: Store, revision: int) -> None:
+        """Read what has changed. Raises NodeError. Views may run meanwhile."""
+
+    def view(self, readable: tuple[KeyRange, ...]) -> dict[str, Any]:
+        """Return what a caller with these permissions may know. This may yield."""
 
 
 class KeySearches:
-    """Shares the results between callers who may read the same keys."""
+    """The searches of one node."""
 
     def __init__(self, store: ApiStore) -> None:
         self._store = store
-        self._searches_of = lru_cache(_MAX_PERMISSION_SETS)(self._new_searches)
-
-    def _new_searches(self, readable: _Ranges) -> dict[str, _Search]:
-        return {
-            "rollouts": _Search(self._store, readable, _search_rollouts),
-            "services": _Search(self._store, readable, service_counts.search_services),
-            "jobs": _Search(self._store, readable, search_jobs),
-        }
+        self._searches: dict[str, _Updater] = {}
 
     def results(self) -> dict[str, dict[str, Any]]:
-        """Return the current caller's results, by the name of ``doctor``'s check.
+        """Return the current caller's views, by the name of ``doctor``'s check.
 
-        Each says whether it ``is_current``, and has no other field until its first search ends.
+        A view may lack problems if prefixes are ``denied``, if it ``is_truncated``, or unless it
+        ``is_current``.
         """
-        searches = self._searches_of(caller_permissions(self._store).reads)
-        revision = self._store.state.revision
-        updates = [each.refresh() for each in searches.values() if each.may_be_outdated(revision)]
-        gevent.joinall(updates, WAIT_SECONDS)
+        import_in_thread("anchor.diagnostics.failed_rollouts")
+        from anchor.diagnostics.failed_rollouts import RolloutSearch  # noqa: PLC0415 - slow
+
+        searches = self._searches = self._searches or {
+            "rollouts": _Updater(RolloutSearch()),
+            "services": _Updater(ServiceSearch()),
+            "jobs": _Updater(JobSearch()),
+        }
+        updates = {name: task for name, each in searches.items() if (task := self._refresh(each))}
+        gevent.joinall([*updates.values()], WAIT_SECONDS)
+        outdated = {name for name, task in updates.items() if not task.value}
+        readable = caller_permissions(self._store).reads
         return {
-            name: (each.result or {}) | {"is_current": each.is_current}
+            name: _view(each.search, readable, is_current=name not in outdated)
             for name, each in searches.items()
         }
 
+    def _refresh(self, updater: _Updater) -> gevent.Greenlet[..., bool] | None:
+        """Return the running update, or None if the caller needs none."""
+        store, search = self._store, updater.search
+        revision = store.state.revision
+        if updater.revision == revision and time.time() <= search.expires:
+            return None
+        if not (within := intersect_ranges(caller_permissions(store).reads, search.ranges)):
+            return None
+        with closing(ReadContext()) as context:
+            for key_range in within:  # This reads nothing, but ``--audit-reads`` records it.
+                store.reads.scan(key_range, revision, context)
+        return updater.start(store.unrestricted)
 
-def _search_rollouts(store: ApiStore, readable: _Ranges) -> _Found:
-    import_in_thread("anchor.diagnostics.failed_rollouts")
-    from anchor.diagnostics.failed_rollouts import find_failed_rollouts  # noqa: PLC0415 - slow
 
-    return find_failed_rollouts(store, readable)
+def _view(search: Search, readable: tuple[KeyRange, ...], *, is_current: bool) -> dict[str, Any]:
+    within = intersect_ranges(readable, search.ranges)
+    coverage = {
+        "denied": [each[0].decode() for each in search.ranges if each not in within],
+        "is_truncated": search.is_truncated and bool(within),
+        "is_current": is_current,
+    }
+    return search.view(readable) | coverage
 
 
 @dataclass
-class _Search:
-    """The last result for some permissions, and the revision at which it was true."""
+class _Updater:
+    """Runs one update of a search at a time."""
 
-    store: ApiStore
-    readable: _Ranges
-    run: Callable[[ApiStore, _Ranges], _Found]
-    result: dict[str, Any] | None = None
+    search: Search
     revision: int = -1
-    is_current: bool = False  # whether the last update has succeeded
-    _inputs: _Ranges = ()
-    _update: gevent.Greenlet[..., bool] | None = None
+    _task: gevent.Greenlet[..., bool] | None = None
 
-    def may_be_outdated(self, revision: int) -> bool:
-        return self.revision != revision or self._has_expired()
+    def start(self, store: Store) -> gevent.Greenlet[..., bool]:
+        """Return the running update, whose value becomes True if it succeeds."""
+        if self._task is None or self._task.ready():
+            self._task = gevent.spawn(self._update, store)
+        return self._task
 
-    def _has_expired(self) -> bool:
-        expires = (self.result or {}).get("expires")
-        return expires is not None and time.time() > expires
+    def _update(self, store: Store) -> bool:
+        revision, self.revision = store.state.revision, -1
 
-    def refresh(self) -> gevent.Greenlet[..., bool]:
-        if self._update is None or self._update.ready():
-            self.is_current = False
-            update = partial(self._update_as, current_caller.get(), client_address.get())
-            self._update = gevent.spawn(observe, "a search of the keys", update)
-        return self._update
+        def update() -> None:
+            with suppress(NodeError):
+                self.search.update(store, revision)
+                self.revision = revision
 
-    def _update_as(self, caller: Caller, address: str) -> None:
-        current_caller.set(caller)
-        client_address.set(address)
-        with suppress(NodeError):
-            revision = self.store.state.revision
-            if self._has_expired() or self._may_have_changed(revision):
-                result, inputs = self.run(self.store, self.readable)
-                if caller_permissions(self.store).reads != self.readable:
-                    return  # The result may have keys that its other callers must not see.
-                self.result = result
-                self._inputs = intersect_ranges(self.readable, merge_ranges(inputs))
-            self.revision, self.is_current = revision, True
-
-    def _may_have_changed(self, revision: int) -> bool:
-        if not (self._inputs and self.store.state.compacted < self.revision <= revision):
-            return True
-        request = HistoryRequest.first_change(self._inputs, self.revision, revision)
-        page = self.store.reads.history_changes(request, Consistency.STALE, WAIT_SECONDS)
-        return bool(page.items) or page.cursor is not None
+        observe("a search of the keys", update)
+        return self.revision == revision

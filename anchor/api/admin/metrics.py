@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, cast
 
 from anchor.api.admin.etcd_metrics import aliased_families, grpc_families
-from anchor.api.admin.service_counts import REPLACED
+from anchor.api.admin.service_counts import REPLACED, with_few_labels
 from anchor.conventions.instance_states import STATES
 from anchor.conventions.text import printable
-from anchor.event_loop.yielding import import_in_thread
+from anchor.diagnostics.applications import GAPS, gaps_of
+from anchor.event_loop.yielding import import_in_thread, yielding
 from anchor.node.monitoring.metrics import Family, family
 from anchor.node.recorders.timing import Histogram
 from anchor.security.token_review import count_tokens_to_replace
@@ -73,16 +74,20 @@ class MetricsHandler:
 
     def _key_metrics(self) -> Iterator[Family]:
         results = self._searches.results()
-        counts, states = results["services"].get("counts", {}), (*STATES, REPLACED)
-        samples = {(name, state): counts[name][state] for name in counts for state in states}
+        counts, states = with_few_labels(results["services"]["counts"]), (*STATES, REPLACED)
+        samples = {(name, each): counts[name][each] for name in yielding(counts) for each in states}
         yield family("service_instances", samples)
         for state in ("failed", "paused"):
-            rollouts = results["rollouts"].get(state, ())
-            names = (printable(each["name"], _MAX_LABEL_CHARACTERS) for each in rollouts)
-            yield family(f"rollout_{state}", dict.fromkeys(names, 1))
-        jobs = results["jobs"].get("problems", ())
-        labels = ((printable(each["name"], _MAX_LABEL_CHARACTERS), each["state"]) for each in jobs)
-        yield family("job_problem", dict.fromkeys(labels, 1))
+            rollouts = yielding(results["rollouts"][state])
+            yield family(f"rollout_{state}", {_label(each["name"]): 1 for each in rollouts})
+        jobs = yielding(results["jobs"]["problems"])
+        yield family("job_problem", {(_label(each["name"]), each["state"]): 1 for each in jobs})
+        gaps = {
+            (name, reason): int(reason in gaps_of(search))
+            for name, search in results.items()
+            for reason in GAPS
+        }
+        yield family("search_incomplete", gaps)
 
     def _http_metrics(self) -> Iterator[Family]:
         accounting = self._accounting
@@ -92,6 +97,10 @@ class MetricsHandler:
         yield family("http_event_listeners", self._subscribers.count)
         accounts = self._store.authorizer.access.accounts
         yield family("auth_tokens_expiring", count_tokens_to_replace(accounts, time.time()))
+
+
+def _label(name: str) -> str:
+    return printable(name, _MAX_LABEL_CHARACTERS)
 
 
 def _registry(collector: MetricsHandler) -> CollectorRegistry:
@@ -108,10 +117,10 @@ def _to_prometheus(values: Family) -> Samples:
     from prometheus_client import metrics_core as core  # noqa: PLC0415 - see above
 
     name, kind, help_text, labels = values.metric
-    samples = [
+    samples = (
         ([*map(str, key if isinstance(key, tuple) else [key][: len(labels)])], value)
-        for key, value in sorted(values.samples.items())
-    ]
+        for key, value in yielding(sorted(values.samples.items()))
+    )
     if kind == "histogram":
         histogram = core.HistogramMetricFamily(name, help_text, labels=labels)
         for label_values, durations in samples:
@@ -125,6 +134,8 @@ def _to_prometheus(values: Family) -> Samples:
     for label_values, value in samples:
         assert not isinstance(value, Histogram)  # noqa: S101 - narrows the type
         metric.add_metric(label_values, value)
+    # The library formats all samples in one loop, and there may be one for each job.
+    metric.samples = cast("list[Any]", yielding(metric.samples))
     return metric
 
 

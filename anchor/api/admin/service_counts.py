@@ -2,20 +2,32 @@
 
 from __future__ import annotations
 
-import heapq
+import math
+import os
 from collections import Counter, defaultdict
 from contextlib import closing
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from typing import TYPE_CHECKING, Any
 
 from anchor.api.kv.service_states import StateReader, key_ranges
 from anchor.conventions import instances
-from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
+from anchor.conventions.instance_states import (
+    HEALTHY,
+    LOST,
+    PROBLEMS,
+    instance_key,
+    state_keys,
+    verdict_of,
+)
 from anchor.conventions.replacements import KeyEvent, count_replaced
+from anchor.diagnostics.record_index import changed_keys, keys_within
+from anchor.event_loop.yielding import yielding
 from anchor.fsm.encoding.records import decode_value
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.node.reads.history import HistoryRequest
-from anchor.security.permissions import intersect_ranges, merge_ranges, prefix_range
+from anchor.security.permissions import contains_key, intersect_ranges, merge_ranges, prefix_range
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -24,62 +36,142 @@ if TYPE_CHECKING:
     from anchor.fsm import KeyRange
     from anchor.node.store import Store
 
-MAX_SERVICES = 100
+MAX_INSTANCES = 50_000
+MAX_SERVICES = 100  # that the metrics name
 OTHERS = "(others)"  # No service can have this name.
 REPLACED = "replaced"  # Such instances are not counted as lost.
-_MAX_DOWN = 5000  # Further instances are never counted as replaced.
+_MAX_CHANGED_SERVICES = 100  # Beyond that, all are read again.
 _HISTORY_PAGES, _PAGE_CHANGES = 20, 250
 _TIMEOUT_SECONDS = 2.0
 _PREFIX = instances.PREFIX.encode()
 _RANGES = key_ranges(_PREFIX)
 
+type _Ranges = tuple[KeyRange, ...]
 type Counts = dict[str, Counter[str]]
-"""By service and state, problems first. ``OTHERS`` sums the services beyond ``MAX_SERVICES``."""
+"""By service and state."""
 
 
-def search_services(
-    store: Store, readable: tuple[KeyRange, ...]
-) -> tuple[dict[str, object], tuple[KeyRange, ...]]:
-    """Return the ``counts`` and the ``denied`` prefixes, and their inputs. Raises NodeError."""
-    ranges = intersect_ranges(readable, _RANGES)
-    with closing(ReadContext()) as context:
-        counts = _count(StateReader(store.reads, _PREFIX, ranges, store.state.revision, context))
-    denied = [each[0].decode() for each in _RANGES if each not in ranges]
-    return {"counts": counts, "denied": denied}, _RANGES
+class ServiceSearch:
+    """The ``counts`` of each service, and how many services have each of the ``verdicts``."""
+
+    def __init__(self) -> None:
+        self.ranges, self.is_truncated, self.expires = _RANGES, False, math.inf
+        self._services: dict[str, _Service] = {}
+        self._revision = -1
+
+    def update(self, store: Store, revision: int) -> None:
+        """Read the services that have changed."""
+        names = _changed_services(store, self._revision, revision)
+        if names and not self.is_truncated:
+            ranges = merge_ranges(each for name in names for each in _ranges_of(name))
+            kept = {name: each for name, each in self._services.items() if name not in names}
+            services = kept | _read(store, ranges, revision)
+            if _size(services) <= MAX_INSTANCES:
+                self._services, self._revision = dict(sorted(services.items())), revision
+                return
+        if names is None or names:
+            self._services = dict(sorted(_read(store, _RANGES, revision).items()))
+            self.is_truncated = _size(self._services) > MAX_INSTANCES
+        self._revision = revision
+
+    def view(self, readable: _Ranges) -> dict[str, Any]:
+        """Count the instances whose keys are readable."""
+        within = intersect_ranges(readable, _RANGES)
+        counts: Counts = {}
+        for name, service in yielding(self._services.items() if within else ()):
+            own = service.ranges if within == _RANGES else intersect_ranges(within, service.ranges)
+            if states := service.count(own):
+                counts[name] = states
+        verdicts = Counter(map(verdict_of, yielding(counts.values())))
+        tally = {"verdicts": verdicts, "ok": verdicts[HEALTHY], "total": len(counts)}
+        return {"counts": counts, **tally}
 
 
-def _count(reader: StateReader) -> Counts:
-    counts: Counts = defaultdict(Counter)
-    others: Counter[str] = Counter()
-    down: dict[str, list[InstanceState]] = defaultdict(list)
-    for _, each in reader.states():
-        counts[each.instance.service][each.state] += 1
-        others[each.state] += 1
-        if each.state != HEALTHY and others.total() - others[HEALTHY] <= _MAX_DOWN:
-            down[each.instance.service].append(each)
-    reader.context.close()  # Reading the history may need its scan slot.
-    for name, events in _recent_events(reader, (n for n in down if counts[n][LOST])).items():
-        reader.context.yielder.maybe_yield()
-        replaced = count_replaced(down[name], events)
-        change = Counter({LOST: -replaced, REPLACED: replaced})
-        counts[name] += change
-        others += change
+@dataclass
+class _Service:
+    """One service at one revision, and its counts for each part of it that a caller may read."""
 
-    def rank(service: str) -> tuple[bool, bool, str]:
-        reader.context.yielder.maybe_yield()
-        states = counts[service]
-        return states.keys().isdisjoint((FAILING, LOST)), HEALTHY in states, service
+    ranges: _Ranges
+    healthy: list[bytes] = field(default_factory=list)  # the keys, in order
+    down: list[InstanceState] = field(default_factory=list)
+    events: list[KeyEvent] = field(default_factory=list)
+    _counts: dict[_Ranges, Counter[str]] = field(default_factory=dict)
 
-    named = {name: counts[name] for name in heapq.nsmallest(MAX_SERVICES, counts, key=rank)}
-    for states in named.values():
-        others -= states
+    def count(self, readable: _Ranges) -> Counter[str]:
+        if readable not in self._counts:
+            down = [
+                each
+                for each in yielding(self.down)
+                if all(contains_key(readable, key) for key in (each.key, *state_keys(each.key)))
+            ]
+            events = [each for each in self.events if contains_key(readable, each.key)]
+            replaced = count_replaced(down, events)
+            counts = Counter(each.state for each in down)
+            healthy = len(keys_within(self.healthy, readable))
+            counts.update({HEALTHY: healthy, LOST: -replaced, REPLACED: replaced})
+            self._counts[readable] = +counts
+        return self._counts[readable]
+
+
+def with_few_labels(counts: Counts) -> Counts:
+    """Sum the services beyond ``MAX_SERVICES`` as ``OTHERS``. Those with problems come first."""
+    well = sorted(yielding(counts), key=lambda name: verdict_of(counts[name]) not in PROBLEMS)
+    named, others = dict(counts), Counter[str]()
+    for name in islice(well, MAX_SERVICES, None):
+        others.update(named.pop(name))
     return named | {OTHERS: others} if others else named
+
+
+def _ranges_of(service: str) -> _Ranges:
+    return key_ranges(b"%b%b/" % (_PREFIX, os.fsencode(service)))
+
+
+def _size(services: dict[str, _Service]) -> int:
+    return sum(len(each.healthy) + len(each.down) for each in services.values())
+
+
+def _changed_services(store: Store, since: int, until: int) -> set[str] | None:
+    """Return the names, or None if any service may have changed."""
+    names: set[str] = set()
+    for key in changed_keys(store, _RANGES, since, until):
+        if key is None or len(names) > _MAX_CHANGED_SERVICES:
+            return None
+        name, *rest = (instance_key(key) or key).removeprefix(_PREFIX).split(b"/")
+        if len(rest) == 1:
+            names.add(os.fsdecode(name))
+    return names
+
+
+def _read(store: Store, ranges: _Ranges, revision: int) -> dict[str, _Service]:
+    with closing(ReadContext()) as context:
+        return _count(StateReader(store.reads, _PREFIX, ranges, revision, context))
+
+
+def _count(reader: StateReader) -> dict[str, _Service]:
+    """Read the services, up to the first instance that exceeds the limit."""
+    services: dict[str, _Service] = {}
+    for _, each in islice(reader.states(), MAX_INSTANCES + 1):
+        name = each.instance.service
+        service = services.get(name) or services.setdefault(name, _Service(_ranges_of(name)))
+        if each.state == HEALTHY:
+            service.healthy.append(each.key)
+        else:  # The metadata may be large.
+            service.down.append(replace(each, instance=replace(each.instance, meta={})))
+    reader.context.close()  # Reading the history may need its scan slot.
+    with_losses = (
+        name
+        for name, service in yielding(services.items())
+        if any(each.state == LOST for each in service.down)
+    )
+    for name, events in _recent_events(reader, with_losses).items():
+        services[name].events = events
+    return services
 
 
 def _recent_events(reader: StateReader, services: Iterable[str]) -> dict[str, list[KeyEvent]]:
     """Return when the services' last instances came and went, oldest first."""
     names = {b"%b%b/" % (_PREFIX, name.encode()): name for name in services}
-    ranges = intersect_ranges(reader.ranges, merge_ranges(map(prefix_range, names)))
+    ranges = merge_ranges(map(prefix_range, yielding(names)))
     if not ranges:
         return {}
     request = HistoryRequest(ranges, limit=_PAGE_CHANGES, with_values=True, descending=True)

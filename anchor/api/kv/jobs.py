@@ -6,19 +6,29 @@ import json
 import math
 import os
 import time
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.api.http.responses import send
 from anchor.api.http.target import parse_choice, parse_query
 from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
-from anchor.api.kv.listing import MAX_PAGE_SIZE, page_response, parse_limit
-from anchor.conventions.jobs import KEY_SUFFIX, UNKNOWN, USUAL_PREFIX, Job, parse_job
+from anchor.api.kv.listing import page_response, parse_limit
+from anchor.conventions.jobs import (
+    KEY_SUFFIX,
+    OK,
+    RUNNING,
+    USUAL_PREFIX,
+    Job,
+    Record,
+    job_of,
+    parse_job,
+)
 from anchor.conventions.json_fields import bytes_to_text
-from anchor.event_loop.yielding import Yielder
+from anchor.diagnostics.record_index import RecordIndex, keys_within
+from anchor.event_loop.yielding import Yielder, yielding
 from anchor.fsm import ListedKey, ListQuery
-from anchor.node.consistency import Consistency
-from anchor.security.permissions import intersect_ranges, prefix_range
+from anchor.security.permissions import prefix_range
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,8 +41,7 @@ if TYPE_CHECKING:
     from anchor.node.store import Store
 
 _MAX_RECORD_BYTES = 16 << 10  # A larger value is no record, and would take long to parse.
-_MAX_PROBLEMS = 20
-_SEARCH_TIMEOUT_SECONDS = 1.0
+MAX_JOBS = 10_000  # in the search
 
 
 def list_jobs(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
@@ -50,34 +59,71 @@ def list_jobs(store: Store, limits: Limits, req: falcon.Request, resp: falcon.Re
     resp.set_header("X-Consistency", consistency.value)
 
 
-def search_jobs(
-    store: Store, readable: tuple[KeyRange, ...]
-) -> tuple[dict[str, object], list[KeyRange]]:
-    """Return the ``problems`` of the jobs below ``jobs/``, and their inputs. Raises NodeError.
+class JobSearch:
+    """The ``problems`` of the jobs below ``jobs/``, and how many of the ``total`` are ``ok``."""
 
-    Some may be missing if that prefix is ``denied``, or if the search ``is_truncated``. The result
-    ``expires`` at a Unix time, if a job can then become overdue or lost without a write.
-    """
-    everything = prefix_range(USUAL_PREFIX)
-    jobs, is_truncated = [], False
-    if within := intersect_ranges(readable, (everything,)):
-        query = ListQuery(USUAL_PREFIX, with_values=True, contains=KEY_SUFFIX, within=within)
-        page = store.reads.keys(query, MAX_PAGE_SIZE, Consistency.STALE, _SEARCH_TIMEOUT_SECONDS)
-        jobs, is_truncated = list(_jobs_in(page)), page.next_after is not None
-    problems = [
-        {"name": os.fsdecode(job.name), "state": job.state, "problem": problem}
-        for job in jobs
-        if (problem := job.problem)
-    ]
-    stable_ms = min((job.stable_ms for job in jobs), default=math.inf)
-    result: dict[str, object] = {
-        "problems": problems[:_MAX_PROBLEMS],
-        "denied": [] if everything in within else [USUAL_PREFIX.decode()],
-        "without_outcome": sum(job.state == UNKNOWN for job in jobs),
-        "is_truncated": is_truncated,
-        "expires": None if stable_ms == math.inf else stable_ms / 1000,
-    }
-    return result, [everything]
+    def __init__(self) -> None:
+        self.ranges: tuple[KeyRange, ...] = (prefix_range(USUAL_PREFIX),)
+        self.is_truncated, self.expires = False, math.inf
+        self._index = RecordIndex(USUAL_PREFIX, MAX_JOBS, _is_job_key, _if_record)
+        self._verdicts: dict[bytes, _Verdict] = {}
+        self._keys: list[bytes] = []  # of all verdicts, in order
+        self._problem_keys: list[bytes] = []
+        self._ok_keys: list[bytes] = []
+
+    def update(self, store: Store, revision: int) -> None:
+        """Decide again on the jobs whose record has changed, or whose deadline has passed."""
+        index = self._index
+        index.update(store, revision)
+        now = time.time()
+        if not index.stale and now <= self.expires:
+            return
+        verdicts = {}
+        for key in yielding(sorted(index.groups)):
+            verdict = self._verdicts.get(key)
+            if verdict is None or key in index.stale or now > verdict.expires:
+                verdict = _decide(key, index.groups[key][key], revision, now)
+            verdicts[key] = verdict
+        index.stale.clear()
+        self._verdicts, self._keys = verdicts, [*verdicts]
+        self._problem_keys = [key for key, each in verdicts.items() if each.problem]
+        self._ok_keys = [key for key, each in verdicts.items() if each.is_ok]
+        self.expires = min((each.expires for each in verdicts.values()), default=math.inf)
+        self.is_truncated = index.end is not None
+
+    def view(self, readable: tuple[KeyRange, ...]) -> dict[str, Any]:
+        """Return the result for the jobs whose records are readable."""
+        problems = keys_within(self._problem_keys, readable)
+        return {
+            "problems": [self._verdicts[key].problem for key in problems],
+            "ok": len(keys_within(self._ok_keys, readable)),
+            "total": len(keys_within(self._keys, readable)),
+        }
+
+
+class _Verdict(NamedTuple):
+    is_ok: bool
+    problem: dict[str, str] | None
+    expires: float
+
+
+def _decide(key: bytes, record: Record, revision: int, now: float) -> _Verdict:
+    job = job_of(key.removesuffix(KEY_SUFFIX), record, revision, int(1000 * now))
+    problem = None
+    if text := job.problem:
+        problem = {"name": os.fsdecode(job.name), "state": job.state, "problem": text}
+    is_ok = job.state == OK or (job.state == RUNNING and job.record.progress.last is not None)
+    return _Verdict(is_ok, problem, job.stable_ms / 1000)
+
+
+def _is_job_key(key: bytes) -> bool:
+    return key.endswith(KEY_SUFFIX)
+
+
+def _if_record(key: bytes, value: bytes) -> tuple[bytes, Record] | None:
+    with suppress(ValueError):
+        return (key, Record.decode(value)) if len(value) <= _MAX_RECORD_BYTES else None
+    return None
 
 
 def _jobs_in(page: KeyPage) -> Iterator[Job]:

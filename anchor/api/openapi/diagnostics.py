@@ -199,11 +199,12 @@ _EXAMINATION = {
 _TOPIC = {
     "topic": choice("", "rollouts", "jobs", "services"),
     "result": choice(
-        "`unknown` and `denied` mean that an incomplete search has found no problem.",
+        "`unknown` and `denied` mean that an incomplete search has found no problem. "
+        "`neutral` means that there is no problem, but no item, or one that was not seen to work.",
         *applications.RESULTS,
     ),
     "summary": text("A few words for people, such as `2 rollouts failed`."),
-    "detail": text("For people: some of the names, or why the search was incomplete."),
+    "detail": text("For people: some of the names, what was searched, or why that was incomplete."),
 }
 
 SCHEMAS = {

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.conventions.jobs import FAILED
 from anchor.conventions.text import printable
+from anchor.diagnostics.checks.coverage import unchecked_keys
 from anchor.diagnostics.deployments import client_command
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
 
@@ -16,11 +17,7 @@ _SHOWN_CHARACTERS = 200
 
 
 def check_jobs(cluster: Cluster) -> list[Finding]:
-    """Name each job that has a problem.
-
-    Unchecked keys are no warning, because a monitoring token need not read ``jobs/``, and
-    that prefix may also hold an application's large queue.
-    """
+    """Name each job that has a problem."""
     search = cluster.local["jobs"]
     findings = []
     for each in search.get("problems", ()):
@@ -29,11 +26,5 @@ def check_jobs(cluster: Cluster) -> list[Finding]:
         command = client_command(cluster, "jobs", each["name"])
         fix = Fix("A successful run clears this, as does deleting NAME.ticks. See the job", command)
         findings.append(Finding(Result.WARN, f"the job '{name}' {state}: {problem}", fix=fix))
-    gap = ""
-    if search.get("denied"):
-        gap = ", but you may not read all of that prefix"
-    elif search.get("is_truncated"):
-        gap = ", but that prefix has too many keys to check all"
-    elif not search.get("is_current"):
-        gap = ", but the node is too busy to check now"
-    return findings or passed(f"found no failed, overdue or lost job below jobs/{gap}")
+    findings += unchecked_keys(cluster, "jobs", "jobs")
+    return findings or passed("found no failed, overdue or lost job below jobs/")

@@ -240,20 +240,26 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         ),
         _gauge(
             "rollout_failed",
-            "1 for each failed rollout below rollouts/ that the caller may read; at most 20.",
+            "1 for each failed rollout below rollouts/ that the caller may read.",
             "rollout",
         ),
         _gauge(
             "rollout_paused",
-            "1 for each paused rollout below rollouts/ that the caller may read; at most 20.",
+            "1 for each paused rollout below rollouts/ that the caller may read.",
             "rollout",
         ),
         _gauge(
             "job_problem",
-            "1 for each failed, overdue or lost job below jobs/ that the caller may read; "
-            "at most 20.",
+            "1 for each failed, overdue or lost job below jobs/ that the caller may read.",
             "name",
             "state",
+        ),
+        _gauge(
+            "search_incomplete",
+            "1 if the metrics above may lack a problem of the jobs, services or rollouts. The "
+            "reason is limit, busy, or denied if the caller may not read all of their keys.",
+            "search",
+            "reason",
         ),
     ),
     "HTTP": (

@@ -17,7 +17,8 @@ REREAD_SECONDS = 5.0
 MAX_AGE_SECONDS = 15.0
 """An older response is not shown, because it could claim that all is well."""
 
-_STYLES = {"fail": Style.BAD, "pass": Style.GOOD, "denied": Style.FAINT}  # Others are warnings.
+_WITHOUT_PROBLEM = {"pass": Style.GOOD, "neutral": Style.FAINT, "denied": Style.FAINT}
+_STYLES = {"fail": Style.BAD, **_WITHOUT_PROBLEM}  # Others are warnings.
 _SCREENS = {"rollouts": ("F8", "services"), "jobs": ("F6", "locks"), "services": ("F8", "services")}
 _SEPARATOR = " · "
 
@@ -95,6 +96,6 @@ def _read(client: DashboardClient) -> list[_Part]:
     parts = []
     for each in client.applications():
         result = each["result"]
-        link = () if result in {"pass", "denied"} else _SCREENS.get(each["topic"], ())
+        link = () if result in _WITHOUT_PROBLEM else _SCREENS.get(each["topic"], ())
         parts.append(_Part(each["summary"], _STYLES.get(result, Style.WARN), each["detail"], *link))
     return parts

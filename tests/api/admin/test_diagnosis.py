@@ -31,12 +31,12 @@ def summaries(app, user="admin"):
 
 
 def test_problems_appear_and_clear_with_their_keys(app):
-    healthy = [("pass", f"{topic} ok") for topic in ("rollouts", "jobs", "services")]
-    assert summaries(app) == healthy
+    none = [("neutral", f"no {topic}") for topic in ("rollouts", "jobs", "services")]
+    assert summaries(app) == none
     put(app, {"shop/v": "bad", "rollouts/a/attempts/1": FAILURE} | keys_of("web", "a:1", "lost"))
     assert summaries(app)[:2] == [("fail", "1 rollout failed"), ("fail", "1 service down")]
     put(app, {"shop/v": "good"} | keys_of("web", "a:1", "healthy"))
-    assert summaries(app) == healthy
+    assert summaries(app) == [*none[:2], ("pass", "1 service ok")]
 
 
 def test_a_user_learns_nothing_about_unreadable_keys_and_causes_no_denial(app):
@@ -56,11 +56,11 @@ def test_a_topic_passes_only_if_all_of_its_keys_are_readable(app, topic):
     app.add_user("some", Permissions(around_gap, sees_state=True))
     denied, *others = summaries(app, "some")
     assert denied == ("denied", f"{topic} not checked")
-    assert [result for result, _ in others] == ["pass", "pass"]
+    assert [result for result, _ in others] == ["neutral", "neutral"]
 
 
 def test_a_service_without_a_healthy_instance_is_found_among_too_many(app, monkeypatch):
     monkeypatch.setattr(service_counts, "MAX_SERVICES", 1)
-    put(app, keys_of("a", "a:1", "healthy") | keys_of("b", "a:1", "maintenance"))
+    put(app, keys_of("a", "a:1", "healthy") | keys_of("b", "a:1", "failing"))
     worst = app.request("admin", "GET", "/applications").json["topics"][0]
     assert (worst["summary"], worst["detail"]) == ("1 service down", "b")

@@ -33,7 +33,8 @@ def failed(app, user="admin"):
 def test_a_failure_is_searched_for_once_and_clears_with_the_keys(app, monkeypatch):
     assert failed(app) == ["a"]
     with monkeypatch.context() as patch:
-        patch.setattr(failed_rollouts, "find_failed_rollouts", lambda *_: ({}, []))
+        for name in ("parse_record", "current_digest", "Rollout"):
+            patch.delattr(failed_rollouts, name)
         app.store.commit(encode_put(b"other", b""))
         assert failed(app) == ["a"]
     app.store.commit(encode_put(b"shop/v", b"good"))
@@ -60,11 +61,11 @@ def test_a_pause_is_reported_until_it_ends_but_the_wait_for_a_turn_is_not(app):
         assert re.findall(r'anchor_rollout_paused\{rollout="rollouts/(.*)"\} 1', text) == expected
 
 
-def test_labels_are_bounded_in_number_and_length(app):
+def test_every_failure_has_a_label_of_bounded_length(app):
     keys = (b'rollouts/%d"\xff\n%b/attempts/1' % (n, b"x" * 500) for n in range(30))
     app.store.commit(*(encode_put(key, FAILURE) for key in keys))
     names = failed(app)
-    assert len(names) == 20
+    assert len(names) == 31
     assert max(map(len, names)) < 220
 
 

@@ -8,7 +8,7 @@ from anchor.conventions.jobs import Outcome, Progress, Record
 from anchor.conventions.rollouts import BROKEN, UNHEALTHY, Attempt, Status, digest_of, encode
 from tests.support.api.instance_keys import keys_of
 from tests.support.cluster.secure import new_token, running_secure_cluster
-from tests.support.diagnostics.fixing import examine, failing, wait_for
+from tests.support.diagnostics.fixing import examine, wait_for
 from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.system
@@ -50,7 +50,7 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         node.request("DELETE", "/kv/rollouts/eu/shop/hosts/web2:/a")
         for name in "abc":
             put(f"rollouts/{name}", "x" * 600_000)
-        wait_for(node, "rollouts", "warn", "too many keys")
+        wait_for(node, "rollouts", "pass")
 
         for key, value in keys_of("db", "db1:1", "failing").items():
             put(key, value)
@@ -59,6 +59,6 @@ def test_a_rollout_has_failed_from_the_death_of_a_host_until_the_keys_change(tmp
         put("jobs/mail.ticks", Record(progress=failure).encode())
         wait_for(node, "jobs", "warn", "'jobs/mail' has failed: the run on web1 exited with 3")
         node.token = other
-        assert "jobs" not in failing(node)
+        wait_for(node, "jobs", "warn", "may not read all of jobs/")
         assert "jobs/mail" not in str(examine(node))
         wait_for(node, "services", "warn", "may not read all of instance-states/services/ and")

@@ -1,4 +1,4 @@
-"""Faults that cause stale reads."""
+"""Faults that cause stale or incomplete reads."""
 
 from __future__ import annotations
 
@@ -120,6 +120,18 @@ READS = (
         Tested(
             "tests/raft/test_pitfalls_reads.py"
             "::test_pitfall_12_a_restarted_voter_withholds_its_vote_for_one_timeout"
+        ),
+    ),
+    Mutant(
+        "truncated-jobs-not-reported",
+        "the search of the jobs stops at its limit, and claims to be complete",
+        "api/kv/jobs.py",
+        "self.is_truncated = index.end is not None",
+        "self.is_truncated = False",
+        Tested(
+            "tests/api/admin/test_search_stories.py"
+            "::test_every_view_reports_an_exceeded_limit[jobs]",
+            "a truncated search is not reported",
         ),
     ),
 )

@@ -8,9 +8,9 @@ import { poll } from "../../lib/schedule.js";
 
 const INTERVAL_MS = 5000;
 const TIMEOUT_MS = 10_000;
-const TONES = { fail: "bad", pass: "good", denied: "info" }; // the others are warnings
-const LINKS = { rollouts: href("rollouts"), jobs: href("locks", { tab: "jobs" }),
-  services: href("services") };
+// The other results are warnings.
+const TONES = { fail: "bad", pass: "good", neutral: "info", denied: "info" };
+const VIEWS = { rollouts: ["rollouts"], jobs: ["locks", { tab: "jobs" }], services: ["services"] };
 
 /** Return the line's `element`, `refresh()`, and `onError(error)`, which withdraws its claims. */
 export function applicationsLine(signal) {
@@ -28,7 +28,14 @@ export function applicationsLine(signal) {
 
 function item({ topic, result, summary, detail }) {
   const tone = TONES[result] ?? "warn";
-  const text = topic ? h("a", { href: LINKS[topic] }, summary) : summary;
+  const text = topic ? h("a", { href: linkTo(topic, result) }, summary) : summary;
   return h("li", { key: topic, class: `tone-${tone}` }, toneIcon(tone),
     h("p", text, " ", detail && h("span.muted", `(${detail})`)));
+}
+
+/** The views also list names outside the usual prefix, of which an "ok" says nothing. */
+function linkTo(topic, result) {
+  const [view, params] = VIEWS[topic];
+  const isFiltered = topic !== "services" && ["pass", "neutral"].includes(result);
+  return href(view, isFiltered ? { ...params, prefix: `${topic}/` } : params);
 }
