@@ -60,6 +60,9 @@ def _describe(found: LocalRollouts, root: bytes, history: LocalHistory) -> dict[
             change = cause and {
                 "first": _write_fields(cause.first_revision, cause.first or cause.last),
                 "last": _write_fields(cause.revision, cause.last),
+                "writes": [_write_fields(each.revision, each) for each in cause.writes],
+                "truncated": cause.is_truncated,
+                "prefixes": cause.prefixes,
             }
     with suppress(UnreadableError):  # The hosts' own revisions are nearly always the same.
         hosts = [*snapshot.with_last_changes(history)]

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 from playwright.sync_api import expect
 
+from anchor.conventions.rollout_causes import MAX_WRITES
 from tests.console.rollout_hosts import client, expect_states, start_host
 from tests.support.cluster.processes import command
 from tests.support.console.tabs import MARKUP
@@ -16,7 +17,7 @@ pytestmark = pytest.mark.system
 __all__ = ["client", "start_host"]
 
 
-def test_an_innocent_later_write_is_not_blamed(tabs, cluster, client, start_host):
+def test_each_write_since_the_good_keys_is_linked(tabs, cluster, client, start_host):
     node, name, prefix = cluster.nodes[0], "rollouts/blamed", "blamed app/größe/"
     client.put(f"{prefix}mode", "good")
     host = start_host("a", prefix, name)
@@ -26,14 +27,21 @@ def test_an_innocent_later_write_is_not_blamed(tabs, cluster, client, start_host
     innocent = client.put(f"{prefix}other", "fine").revision
 
     notes = page.locator(".rollouts-notes")
-    expect(notes).to_contain_text(f"up to revision {innocent}")
+    expect(notes.get_by_role("link")).to_have_text([f"revision {bad}", f"revision {innocent}"])
     expect(notes).to_contain_text(MARKUP)
-    expect(notes.get_by_role("link")).to_have_text([f"revision {bad}"])
+    expect(notes).to_contain_text("read the log of sync or exec on")
     change = expect_states(page, node, name, ["failed"])["change"]
     assert (change["first_revision"], change["revision"]) == (bad, innocent)
     revert, retry = (shlex.split(each)[1:] for each in notes.locator("code").all_inner_texts())
     assert revert[:-1] == shlex.split(change["commands"][0])[:-1]  # except for --endpoints
     assert retry[:-1] == ["rollout", name, "--retry"]
+
+    for number in range(MAX_WRITES - 1):
+        last = client.put(f"{prefix}other", str(number)).revision
+    expect(notes.get_by_role("link").last).to_have_text(f"revision {last}")
+    notes.get_by_role("link", name=f"earlier writes of {prefix}").click()
+    expect(page.get_by_role("region", name="Timeline")).to_contain_text(MARKUP)
+    page.go_back()
 
     subprocess.run([*command(), *revert, "--yes"], check=True)
     expect_states(page, node, name, ["current"])

@@ -13,6 +13,16 @@ _WRITE = record(
         "message": nullable(text()),
     }
 )
+_CHANGE = record(
+    {
+        "first": _WRITE,
+        "last": _WRITE,
+        "writes": array(_WRITE, "Those that are in the history, oldest first."),
+        "truncated": flag("Whether `writes` has only the last 20."),
+        "prefixes": array(text(), "Those that have changed. A single key ends with a NUL."),
+    },
+    "The writes since the last good keys of a host that has failed.",
+)
 _HOST = record(
     {
         "host": text(),
@@ -34,9 +44,7 @@ _ROLLOUT = record(
         ),
         "hosts": array(_HOST),
         "pauses": array(text(), "What delays the current keys."),
-        "change": nullable(
-            record({"first": _WRITE, "last": _WRITE}, "The writes on which a host has failed.")
-        ),
+        "change": nullable(_CHANGE),
         "steps": array(
             record({"text": text(), "command": nullable(_COMMAND)}), "Advice after a failure."
         ),

@@ -119,6 +119,8 @@ def assert_served_alike(anchor, records):
     if change := printed["change"]:
         first, last = served["change"]["first"], served["change"]["last"]
         assert first["revision"] == change["first_revision"]
+        assert [each["revision"] for each in served["change"]["writes"]] == change["revisions"]
+        assert served["change"]["truncated"] == change["truncated"]
         assert all(last[field] == change[field] for field in ("revision", "author"))
     advice = re.sub(r" --endpoints=\S+", "", anchor("rollout", records.name).err).splitlines()
     steps = [

@@ -3,7 +3,7 @@
 import { command, timestamp } from "../../components/display.js";
 import { printable } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
-import { endpointsFlag, fromJson, shellWord } from "../../lib/keys.js";
+import { endpointsFlag, fromJson, shellWord, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 
 const ESCAPED_BYTES = 0xdc00; // Python's lone surrogates stand for bytes that are not UTF-8.
@@ -16,13 +16,24 @@ export function failureParts({ change, steps }) {
   return change ? [describeChange(change), ...advice] : advice;
 }
 
-/** The last of several writes gets no link, because it may be innocent. */
-function describeChange({ first, last }) {
-  const { revision } = first;
-  const link = h("a", { href: href("history", { revision }) }, `revision ${revision}`);
-  if (revision === last.revision) return h("p", "The failed change is ", link, origin(first), ".");
-  return h("p", "The failed change began with ", link, origin(first),
-    `. It includes the later writes up to revision ${last.revision}`, origin(last), ".");
+/** Link each write, because the first may be as innocent as the last. */
+function describeChange({ last, writes, truncated, prefixes }) {
+  if (writes.length < 2) return h("p", "The failed change is ", writeLink(last), ".");
+  const earlier = truncated ? prefixes.map((each) => earlierLink(each, writes[0])) : [];
+  const items = [...earlier, ...writes.map(writeLink)].map((each) => h("li", each));
+  const heading = "Any write since the failed host's last good keys may be the cause:";
+  return h("div", h("p", heading), h("ul", items));
+}
+
+function writeLink(write) {
+  const { revision } = write;
+  return [h("a", { href: href("history", { revision }) }, `revision ${revision}`), origin(write)];
+}
+
+function earlierLink(prefix, { revision }) {
+  const name = spell(byteString(prefix.replace(/\0$/, "")));
+  const filter = { [prefix.endsWith("\0") ? "key" : "prefix"]: name, until: revision - 1 };
+  return h("a", { href: href("history", filter) }, `earlier writes of ${name}`);
 }
 
 function origin({ time, author, message }) {
