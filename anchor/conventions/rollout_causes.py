@@ -191,7 +191,8 @@ def log_hint(host: str) -> str:
 
 def _with_writes[Change: _Change](cause: Cause[Change], history: History[Change]) -> Cause[Change]:
     """Add the writes, back to the good keys. If there never were any, add only the last write."""
-    writes, write = [], cause.last
+    writes: list[Change] = []
+    write = cause.last
     while write and len(writes) < MAX_WRITES:
         writes.append(write)
         until, write = write.revision - 1, None
