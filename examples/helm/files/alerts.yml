@@ -387,18 +387,6 @@ groups:
             The records exceed a limit, or a node is too busy to read them. Delete unused records,
             or reduce the load. `anchor.pyz doctor` has the details.
 
-      # The reason "denied" is left out, because the scrape's token need not read every prefix.
-      - alert: AnchorSearchIncomplete
-        expr: max by (job, search, reason) (anchor_search_incomplete{reason!="denied"}) > 0
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "Problems of {{ $labels.search }} may raise no alert ({{ $labels.reason }})."
-          description: >-
-            The records exceed a limit, or a node is too busy to read them. Delete unused records,
-            or reduce the load. `anchor.pyz doctor` has the details.
-
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m
