@@ -145,7 +145,7 @@ def _check_caught_up(node: NodeView) -> Check:
 def _check_commit(node: NodeView) -> Check:
     stall = node.stats.commit_stall
     if not stall.reason:
-        return Check("commit", True, "this node knows of no stalled leader")
+        return Check("commit", True, "this node is not a stalled leader")
     if stall.lacks_first_commit:
         return Check("commit", False, stall.reason, etcd_name="linearizable_read")
     alarm = "NOSPACE" if stall.blocking_full_members() else ""

@@ -32,7 +32,7 @@ def test_a_healthy_node_returns_ok_and_lists_checks_only_if_verbose(client: Test
         "[+] leader: node1 leads term 2",
         "[+] caught_up: 2 of 2 committed entries are applied",
         "[+] disk: the disk accepts writes",
-        "[+] commit: this node knows of no stalled leader",
+        "[+] commit: this node is not a stalled leader",
         "[+] voters: this node waits for no other voter",
     ]
 
