@@ -113,6 +113,8 @@ def test_the_first_screen_leads_to_a_failed_job_and_the_repair_of_a_rollout(tmp_
             attempt = rollouts.Attempt("1", "b", bad, digests, ["api/"], good=good, error="exited")
             client.put("rollouts/a/attempts/1", rollouts.encode(attempt))
             progress = Progress(Outcome("web1", 0, 0, 3, "exited with 3"))
+            for n in range(12):  # A page of jobs ends within this queue.
+                client.put(f"jobs/queue/{n}", "x" * 1_500_000)
             client.put("jobs/tidy.ticks", Record(0, "", "", ((0, 0),), progress).encode())
             shows(live, "1 rollout failed", "1 job failed", "no services")
             live.dashboard.press("f6")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.client import Client, Unreachable, internal
 from anchor.client.editing import save_edit
-from anchor.client.entries import HistoryChange, entry_of, page_of
+from anchor.client.entries import HistoryChange, entry_of, next_key_in, page_of
 from anchor.client.http.arguments import path_of
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import json_object, not_anchor, parsing, revision_of
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 _BENCH_SILENCE_SECONDS = 15.0
 _MAX_LINE_BYTES = 1 << 20
+_MAX_JOB_PAGES = 10  # A page ends early if it has skipped many other keys, such as a queue.
 
 KEPT_BYTES = 4 << 10
 """The bytes kept of a version's value. A longer value is read again when the user selects it."""
@@ -125,11 +126,19 @@ class DashboardClient(Client):
         return read_overview(self)
 
     def jobs(self, prefix: bytes) -> JobPage:
-        """Read the first page of readable jobs. A missing permission causes no denial."""
-        request = page_request("/jobs", "stale", prefix=prefix, readable=b"true")
-        response = internal.call(self, request)
-        with parsing(response):
-            return parse_jobs(json_object(response))
+        """Read the first readable jobs. A missing permission causes no denial."""
+        found: list[object] = []
+        after: bytes | None = None
+        for _ in range(_MAX_JOB_PAGES):
+            request = page_request("/jobs", "stale", prefix=prefix, after=after, readable=b"true")
+            response = internal.call(self, request)
+            with parsing(response):
+                page = json_object(response)
+                found += page["jobs"]
+                jobs, after = parse_jobs(page | {"jobs": found}), next_key_in(page)
+            if after is None:
+                break
+        return jobs
 
     def locks(self, prefix: bytes = b"") -> LockPage:
         """Read the first page of readable locks with a prefix."""
