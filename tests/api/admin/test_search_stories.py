@@ -262,6 +262,14 @@ def test_every_view_reports_an_exceeded_limit(app, monkeypatch, topic, bound):
     assert shown.line == ("unknown", f"{topic} not checked"), "a truncated search is not reported"
     assert shown.gaps == {"limit"}
     assert shown.warnings == [f"could not check all {topic}, because there are too many records"]
+    write(app, {}, items(3))
+    assert poll(app)[topic].line == ("neutral", f"no {topic}")
+
+
+def test_a_verdict_reveals_no_change_of_an_unreadable_prefix(app):
+    app.add_user("team", grants("rollouts/"))
+    write(app, rollout_keys("a1", BAD) | {"config/a1/v": "2"})
+    assert [poll(app, user)[ROLLOUTS].problems for user in ("admin", "team")] == [set(), {"a1"}]
 
 
 def items(count, state=OK, start="n"):
