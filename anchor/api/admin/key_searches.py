@@ -12,6 +12,8 @@ from __future__ import annotations
 import time
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Protocol
 
 import gevent
@@ -68,27 +70,28 @@ class KeySearches:
             "services": _Updater(ServiceSearch()),
             "jobs": _Updater(JobSearch()),
         }
-        updates = {name: task for name, each in searches.items() if (task := self._refresh(each))}
-        gevent.joinall([*updates.values()], WAIT_SECONDS)
-        outdated = {name for name, task in updates.items() if not task.value}
+        revision, now = self._store.state.revision, time.time()
+        outdated = [each for each in searches.values() if self._needs_update(each, revision, now)]
+        deadline = monotonic() + WAIT_SECONDS
+        for _ in range(2):  # The first may be a running update, which began before this request.
+            updates = [each.start(self._store.unrestricted) for each in outdated]
+            gevent.joinall(updates, max(0, deadline - monotonic()))
+            outdated = [each for each in outdated if not each.has_reached(revision, now)]
         readable = caller_permissions(self._store).reads
         return {
-            name: _view(each.search, readable, is_current=name not in outdated)
+            name: _view(each.search, readable, is_current=each not in outdated)
             for name, each in searches.items()
         }
 
-    def _refresh(self, updater: _Updater) -> gevent.Greenlet[..., bool] | None:
-        """Return the running update, or None if the caller needs none."""
+    def _needs_update(self, updater: _Updater, revision: int, now: float) -> bool:
         store, search = self._store, updater.search
-        revision = store.state.revision
-        if updater.revision == revision and time.time() <= search.expires:
-            return None
-        if not (within := intersect_ranges(caller_permissions(store).reads, search.ranges)):
-            return None
+        if updater.revision == revision and now <= search.expires:
+            return False
+        within = intersect_ranges(caller_permissions(store).reads, search.ranges)
         with closing(ReadContext()) as context:
             for key_range in within:  # This reads nothing, but ``--audit-reads`` records it.
                 store.reads.scan(key_range, revision, context)
-        return updater.start(store.unrestricted)
+        return bool(within)
 
 
 def _view(search: Search, readable: tuple[KeyRange, ...], *, is_current: bool) -> dict[str, Any]:
@@ -101,7 +104,7 @@ def _view(search: Search, readable: tuple[KeyRange, ...], *, is_current: bool) -
     return search.view(readable) | coverage
 
 
-@dataclass
+@dataclass(eq=False)
 class _Updater:
     """Runs one update of a search at a time."""
 
@@ -109,19 +112,17 @@ class _Updater:
     revision: int = -1
     _task: gevent.Greenlet[..., bool] | None = None
 
+    def has_reached(self, revision: int, now: float) -> bool:
+        return self.revision >= revision and now <= self.search.expires
+
     def start(self, store: Store) -> gevent.Greenlet[..., bool]:
-        """Return the running update, whose value becomes True if it succeeds."""
+        """Return the running update, or a new one."""
         if self._task is None or self._task.ready():
-            self._task = gevent.spawn(self._update, store)
+            self._task = gevent.spawn(observe, "a search of the keys", partial(self._update, store))
         return self._task
 
-    def _update(self, store: Store) -> bool:
-        revision, self.revision = store.state.revision, -1
-
-        def update() -> None:
-            with suppress(NodeError):
-                self.search.update(store, revision)
-                self.revision = revision
-
-        observe("a search of the keys", update)
-        return self.revision == revision
+    def _update(self, store: Store) -> None:
+        with suppress(NodeError):
+            revision = store.state.revision
+            self.search.update(store, revision)
+            self.revision = revision

@@ -10,7 +10,9 @@ import time
 from collections import Counter
 from types import SimpleNamespace
 
+import gevent
 import pytest
+from gevent.event import Event
 
 from anchor.api.admin import diagnosis, key_searches, service_counts
 from anchor.api.kv import jobs
@@ -270,6 +272,25 @@ def test_a_verdict_reveals_no_change_of_an_unreadable_prefix(app):
     app.add_user("team", grants("rollouts/"))
     write(app, rollout_keys("a1", BAD) | {"config/a1/v": "2"})
     assert [poll(app, user)[ROLLOUTS].problems for user in ("admin", "team")] == [set(), {"a1"}]
+
+
+def test_an_update_that_began_before_a_failure_does_not_call_the_job_ok(app, monkeypatch):
+    update, has_read, may_finish = jobs.JobSearch.update, Event(), Event()
+
+    def update_slowly(*arguments):
+        update(*arguments)
+        has_read.set()
+        may_finish.wait()
+
+    poll(app)
+    monkeypatch.setattr(jobs.JobSearch, "update", update_slowly)
+    write(app, job_keys("a1", OK, START))
+    first = gevent.spawn(app.request, "admin", "GET", "/applications")
+    has_read.wait()
+    write(app, job_keys("a1", BAD, START))
+    gevent.spawn(may_finish.set)  # It runs once the next poll waits.
+    assert poll(app)[JOBS].line == ("fail", "1 job failed")
+    first.get()
 
 
 def items(count, state=OK, start="n"):
