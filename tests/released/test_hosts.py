@@ -56,9 +56,9 @@ def test_a_schedule_that_both_versions_share_runs_no_time_twice(tmp_path, source
     """Each version also runs alone once, and the node is upgraded while both compete."""
     (log := tmp_path / "runs").touch()
 
-    def cron(name, version):
+    def cron(name, version, schedule="@every 1s"):
         script = f"echo {name} $ANCHOR_TICK_TIME $ANCHOR_TICK_PREVIOUS >> {log}"
-        words = *command(version), "cron", "job", "@every 1s", "--", "sh", "-c", script
+        words = *command(version), "cron", "job", schedule, "--", "sh", "-c", script
         return running(words, version or ROOT, ANCHOR_ENDPOINTS=node.url)
 
     def runs():
@@ -70,6 +70,8 @@ def test_a_schedule_that_both_versions_share_runs_no_time_twice(tmp_path, source
 
     with running_cluster(tmp_path, 1, sources=sources) as cluster:
         (node,) = cluster.nodes
+        with cron("new", None, "@yearly"):  # The record starts without a claim.
+            eventually("it is listed", lambda: b"@yearly" in node.request("GET", "/jobs")[2])
         with cron("old", sources) as old:
             await_runs(1, "old")
             with cron("new", None) as new:

@@ -10,8 +10,10 @@
 5. A restored record lacks the claims that followed the backup. A restore sets the revision to its
    own time (:mod:`anchor.fsm.mvcc.revision_bump`), and no time before that one is claimed.
 6. Between claims, a process updates only the record's progress, and again only if the record is
-   unchanged. It never creates the key, and leaves a restored record alone until a claim has
-   followed the restore, because step 5 recognizes such a record by its revision.
+   unchanged. It leaves a restored record alone until a claim has followed the restore, because
+   step 5 recognizes such a record by its revision.
+7. A process that finds no record creates one that rules out all times until now. The job may be
+   new, but its record may also have been deleted after those times have run.
 """
 
 from __future__ import annotations
@@ -31,11 +33,11 @@ from anchor.client.errors import ClientError, Refused
 from anchor.client.http.arguments import path_of, to_bytes
 from anchor.client.http.connections import Request
 from anchor.client.http.responses import PARSE_ERRORS, is_transient, revision_of
-from anchor.client.ticks.progress import Reporter
+from anchor.client.ticks.progress import End, Reporter
 from anchor.client.ticks.schedule import seconds_of, to_datetime, to_ms
 from anchor.client.transactions import Key
 from anchor.conventions.defaults import TICK_GRACE_SECONDS
-from anchor.conventions.jobs import KEY_SUFFIX, MAX_SKEW_MS, Outcome, Progress, Record, Run
+from anchor.conventions.jobs import KEY_SUFFIX, MAX_SKEW_MS, Miss, Outcome, Progress, Record, Run
 from anchor.conventions.revisions import time_ms_of
 from anchor.conventions.warning_limiter import WarningLimiter
 
@@ -50,7 +52,7 @@ GRACE_SECONDS = TICK_GRACE_SECONDS
 LOGGER = "anchor.client.ticks"
 
 POLL_SECONDS = 1.0
-_HEARTBEAT_SECONDS, _RETRY_SECONDS = 30.0, 5.0
+_HEARTBEAT_SECONDS = 30.0
 _UPDATE_ATTEMPTS, _REQUEST_SECONDS = 3, 5.0
 MAX_UPDATE_SECONDS = 2 * _UPDATE_ATTEMPTS * _REQUEST_SECONDS
 REPEAT_WARNING_SECONDS = 300.0
@@ -62,10 +64,13 @@ class Tick:
     """A scheduled ``time`` that this process has claimed, as an aware datetime.
 
     ``previous`` is the last earlier time that any process claimed, or None for the first tick.
+    ``last_success`` is the time of the last successful run, or None if none is recorded. It may be
+    older than the truth, but never newer.
     """
 
     time: datetime
     previous: datetime | None
+    last_success: datetime | None = None
 
 
 class Host:
@@ -113,11 +118,15 @@ class _Reading(NamedTuple):
 class _Claim(NamedTuple):
     time_ms: int
     previous_ms: int | None
+    success_ms: int | None
     run: Run
 
 
 class TickProtocol:
     """One process's share of a schedule. Only one call of ``next`` may run at a time."""
+
+    retry_seconds = 5.0
+    """How soon ``heartbeat`` repeats a failed update, and so how often a caller should call it."""
 
     def __init__(
         self,
@@ -134,22 +143,25 @@ class TickProtocol:
         if self._grace_ms < 1000:
             raise ValueError(f"grace must be at least 1 second, not {grace}: a claim takes time")
         self.is_closed = False
-        self.has_heartbeats = False
-        """Whether the caller calls ``heartbeat`` during each run, and ``finish`` after it."""
+        self.is_loop = True
+        """Whether a call of ``next`` means that the previous run has succeeded."""
+        self.is_running = False
+        """Whether the latest run has not ended. Until then, the caller calls ``heartbeat``."""
         self._name = raw_name.decode(errors="backslashreplace")
         self._key = raw_name + KEY_SUFFIX
         self._operations = operations
         self._schedule = schedule
         self._host = host or Host()
         self._period = range(0)  # from the latest due time to the next one
-        self._before_start = self._current_period().start
+        self._max_interval_ms = schedule.max_interval_ms(self._current_period().stop)
         # These are compared only for equality, because the clock may be set back.
         self._settled: int | None = None  # the last time that was claimed or given up
         self._announced: int | None = None
         self._pending: _Claim | None = None  # its transaction may have been applied
-        self._run: Run | None = None  # the latest one
-        self._is_running = False
-        self._outcome: Outcome | None = None  # until it is written
+        self._claim: _Claim | None = None  # of the latest run
+        self._end: End | None = None  # until it is written
+        self._success_ms: int | None = None  # of the latest run
+        self._has_seen_record = False
         self._is_outdated = False  # whether the record may misstate this process's run
         self._is_starting = True
         self._update_at = 0.0
@@ -165,6 +177,8 @@ class TickProtocol:
 
     async def next(self, pause: Callable[[float], Awaitable[None]]) -> Tick | None:
         """Wait for a time that this process wins; None once closed. Raises permanent errors."""
+        if self.is_loop and self.is_running:
+            await self.finish(0)
         delays = self._operations.delays(POLL_SECONDS, POLL_SECONDS)
         while not self.is_closed:
             period = self._current_period()
@@ -193,58 +207,88 @@ class TickProtocol:
         if self._host.monotonic() >= self._update_at:
             await self._update()
 
-    async def finish(self, exit_code: int | None, error: str = "") -> None:
-        """Record the end of the latest run, which has no outcome if ``exit_code`` is None."""
-        if self._run is None:
+    async def finish(self, exit_code: int, error: str = "") -> None:
+        """Record the outcome of the latest run."""
+        if self._claim is None:
             raise RuntimeError("there is no run to report; call report() after receiving a tick")
-        if exit_code is not None:
-            error = error or (f"exited with {exit_code}" if exit_code else "")
-            _, host, start_ms, _ = self._run
-            self._outcome = Outcome(host, start_ms, self._reporter().now_ms, exit_code, error)
-        self._is_running, self._is_outdated = False, True
-        await self._update()
+        error = error or (f"exited with {exit_code}" if exit_code else "")
+        time_ms, run = self._claim.time_ms, self._claim.run
+        outcome = Outcome(run.host, run.start_ms, self._reporter().now_ms, exit_code, error)
+        self._success_ms = None if error else time_ms
+        await self._record(End(time_ms, outcome))
 
-    async def flush(self) -> None:
-        """Make a last attempt to record that no run is left. Call it before the process ends."""
-        self._is_running = False
-        if self._is_outdated:
+    async def abandon(self, *, is_skipped: bool = False) -> None:
+        """Record that the latest run was interrupted, or that a lock has skipped it."""
+        if self._claim:
+            run = self._claim.run
+            how = "was skipped by a held lock" if is_skipped else "was interrupted"
+            miss = Miss(run.start_ms, self._reporter().now_ms, f"the run on {run.host} {how}")
+            await self._record(End(self._claim.time_ms, miss, is_skipped))
+
+    async def leave(self, error: object = None) -> None:
+        """End the iteration, and a run that ``error`` has cut short. It retries a delayed write."""
+        self.is_closed = True
+        if self.is_running and isinstance(error, Exception):
+            await self.finish(1, f"raised {type(error).__name__}")  # Its text may hold a secret.
+        elif self.is_running:
+            await self.abandon()
+        elif self._is_outdated:
             await self._update()
 
+    async def _record(self, end: End) -> None:
+        self._end, self.is_running, self._is_outdated = end, False, True
+        await self._update()
+
     async def _update(self) -> None:
-        self._update_at = self._host.monotonic() + _RETRY_SECONDS
+        self._update_at = self._host.monotonic() + self.retry_seconds
         try:
             for _ in range(_UPDATE_ATTEMPTS):
-                outcome = self._outcome
-                if await self._write_progress(outcome):
+                end = self._end
+                if await self._write_progress(end):
                     self._update_at = self._host.monotonic() + _HEARTBEAT_SECONDS
                     self._is_starting = False
                     self._recover()
-                    if self._outcome is outcome:  # Another thread may have reported meanwhile.
-                        self._outcome, self._is_outdated = None, self._is_running
+                    if self._end is end:  # Another thread may have reported meanwhile.
+                        self._end, self._is_outdated = None, self.is_running
                     return
         except ClientError as error:
-            if self._is_running or self._outcome:
+            if self.is_running or self._end:
                 self._report_outage(error)
 
-    async def _write_progress(self, outcome: Outcome | None) -> bool:
+    async def _write_progress(self, end: End | None) -> bool:
         """Return False if the record changed between the read and the write."""
-        record, mod_revision, node_ms, revision = await self._read(_REQUEST_SECONDS)
-        if not mod_revision or record.predates_restore(revision, node_ms):
+        record, mod_revision, node_ms, revision = reading = await self._read(_REQUEST_SECONDS)
+        if not mod_revision and not self.is_closed:
+            record = self._first_record(reading)
+        elif not mod_revision or record.predates_restore(revision, node_ms):
             return True
         reporter, key = self._reporter(), Key(self._key)
+        run = self._claim.run if self._claim and self.is_running else None
         progress = reporter.with_schedule(record.progress, is_starting=self._is_starting)
-        progress = reporter.with_run(progress, self._run if self._is_running else None, outcome)
-        if progress == record.progress:
+        progress = reporter.with_run(progress, run, end)
+        updated = replace(record, schedule=str(self._schedule), progress=progress)
+        is_edited = self._is_starting and updated != record
+        if progress == reading.record.progress and not is_edited:
             return True
-        put = key.put(replace(record, progress=progress).encode())
+        put = key.put(updated.encode())
         is_unchanged = key.mod_revision == mod_revision
         result = await self._operations.txn([is_unchanged], [put], timeout=_REQUEST_SECONDS)
         return result.succeeded
 
+    def _first_record(self, reading: _Reading) -> Record:
+        reporter = self._reporter()
+        first_ms = last_ms = min(reporter.host_ms, reporter.now_ms)
+        if self._has_seen_record:  # It was deleted, perhaps with a claim from a faster clock.
+            last_ms = max(reporter.now_ms, reading.node_ms) + MAX_SKEW_MS
+        elif reading.may_lack_claim(first_ms, reporter.host_ms):
+            last_ms = time_ms_of(reading.revision)
+        ranges, progress = ((first_ms, last_ms),), reporter.with_next(Progress())
+        return Record(0, reporter.owner, str(self._schedule), ranges, progress)
+
     def _reporter(self) -> Reporter:
         host_ms = self._host.wall_clock_ms()
-        now_ms = host_ms - self._clock_error_ms
-        return Reporter(self._host.owner(), self._schedule, self._grace_ms, now_ms, host_ms)
+        times = self._grace_ms, self._max_interval_ms, host_ms - self._clock_error_ms, host_ms
+        return Reporter(self._host.owner(), self._schedule, *times)
 
     def _current_period(self) -> range:
         now_ms = self._host.wall_clock_ms()
@@ -265,8 +309,11 @@ class TickProtocol:
         now_ms = self._host.wall_clock_ms()
         blocked_until = record.blocked_until(due_ms, max(now_ms, node_ms))
         self._check_other_processes(record, blocked_until, now_ms)
-        is_before_first = not mod_revision and due_ms == self._before_start
-        if blocked_until is not None or is_before_first or self._is_missed(due_ms):
+        if not mod_revision and not self.is_closed:
+            put = key.put(self._first_record(reading).encode())
+            if (await self._operations.txn([key.mod_revision == 0], [put])).succeeded:
+                self._settled, self._has_seen_record = due_ms, True
+        elif blocked_until is not None or self._is_missed(due_ms):
             self._settled = due_ms
         elif reading.may_lack_claim(due_ms, now_ms):
             self._settled = due_ms
@@ -285,28 +332,30 @@ class TickProtocol:
     def _prepare_claim(self, reading: _Reading, due_ms: int) -> tuple[_Claim, Record]:
         record, _, node_ms, revision = reading
         reporter, progress = self._reporter(), record.progress
-        run = Run(reporter.owner, self._host.name(), reporter.now_ms, reporter.now_ms)
-        if record.predates_restore(revision, node_ms):  # Its runs may have ended long ago.
-            progress = Progress(progress.last)
-        progress = reporter.with_run(progress, None, self._outcome)
-        progress = reporter.with_claim(progress, run if self.has_heartbeats else None)
+        run = Run(reporter.owner, self._host.name(), reporter.now_ms, reporter.now_ms, self.is_loop)
+        if record.predates_restore(revision, node_ms):
+            progress = progress.after_restore()
+        if record.time_ms == self._success_ms:  # A frequent job may not have written it.
+            progress = reporter.with_success(progress, record.time_ms)
+        progress = reporter.with_claim(reporter.with_run(progress, None, self._end), run)
         claimed = record.with_claim(due_ms, reporter.owner, self._schedule, node_ms)
-        return _Claim(due_ms, record.previous(due_ms), run), replace(claimed, progress=progress)
+        success_ms = progress.success_ms if (progress.success_ms or 0) < due_ms else None
+        claim = _Claim(due_ms, record.previous(due_ms), success_ms, run)
+        return claim, replace(claimed, progress=progress)
 
     def _deliver(self, claim: _Claim) -> Tick | None:
-        time_ms, previous_ms, run = claim
+        time_ms, previous_ms, success_ms, _ = claim
         self._pending, self._settled = None, time_ms
         self._recover()
         if self._is_missed(time_ms):
             return None
-        self._run, self._is_running = run, self.has_heartbeats
+        self._claim, self._end, self.is_running = claim, None, True  # The claim included the end.
         self._update_at = self._host.monotonic() + _HEARTBEAT_SECONDS
-        if previous_ms is None:
-            return Tick(self._datetime(time_ms), None)
-        if self._schedule.after(previous_ms) < time_ms:
+        if previous_ms is not None and self._schedule.after(previous_ms) < time_ms:
             between = f"{self._show(previous_ms)} and {self._show(time_ms)}"
             self._warn("skipped", f"skipped the times between {between}, which no process claimed")
-        return Tick(self._datetime(time_ms), self._datetime(previous_ms))
+        earlier = (None if ms is None else self._datetime(ms) for ms in (previous_ms, success_ms))
+        return Tick(self._datetime(time_ms), *earlier)
 
     async def _read(self, timeout: float | None = None) -> _Reading:
         sent_ms = self._host.wall_clock_ms()
@@ -325,7 +374,7 @@ class TickProtocol:
         revision = revision_of(response)
         if response.status == 404:
             return _Reading(Record(), 0, node_ms, revision)
-        entry = entry_of(response)
+        entry, self._has_seen_record = entry_of(response), True
         try:
             return _Reading(Record.decode(entry.value), entry.mod_revision, node_ms, revision)
         except PARSE_ERRORS:
@@ -356,7 +405,7 @@ class TickProtocol:
         if record.schedule and record.schedule != str(self._schedule):
             self._warn(
                 "schedule",
-                f"the schedule is {str(self._schedule)!r} here, but {record.owner} used "
+                f"the schedule is {str(self._schedule)!r} here, but the job's record has "
                 f"{record.schedule!r}; all processes should use the same",
             )
 

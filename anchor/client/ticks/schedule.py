@@ -16,6 +16,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import partial
+from itertools import pairwise
 from typing import NamedTuple
 
 from anchor.conventions.durations import parse_milliseconds
@@ -45,6 +46,10 @@ class Interval:
         """Return the first scheduled time after an instant."""
         return self.latest(time_ms) + self.period_ms
 
+    def max_interval_ms(self, _time_ms: int) -> int:
+        """Return the period."""
+        return self.period_ms
+
 
 @dataclass(frozen=True, slots=True)
 class Cron:
@@ -63,6 +68,15 @@ class Cron:
     def after(self, time_ms: int) -> int:
         """Return the first scheduled time after an instant."""
         return self._nearest(time_ms + 1, 1)
+
+    def max_interval_ms(self, time_ms: int) -> int:
+        """Return a bound for the time between two runs, in the eight years after an instant."""
+        today, minutes = _EPOCH_DAY + time_ms // _DAY_MS, self.expression.minutes_of_day
+        coming = range(today, today + 8 * 366)
+        days = [day for day in coming if self.expression.matches(date.fromordinal(day))]
+        most_days = max((b - a for a, b in pairwise(days)), default=_SEARCH_DAYS)
+        gaps = (b - a for a, b in pairwise([*minutes, minutes[0] + 24 * 60 * most_days]))
+        return (max(gaps) + 60) * _MINUTE_MS  # Daylight saving time may add an hour.
 
     def _nearest(self, time_ms: int, direction: int) -> int:
         """Return the nearest scheduled time at or beyond an instant, forwards (1) or backwards."""

@@ -23,6 +23,7 @@ class JobRow(NamedTuple):
     start: datetime | None = None
     end: datetime | None = None
     exit_code: int | None = None
+    note: str = ""
 
 
 class JobPage(NamedTuple):
@@ -50,6 +51,7 @@ def _parse_job(job: Mapping[str, Any]) -> JobRow:
         start=_time(run.get("start")),
         end=_time(run.get("end")),
         exit_code=run.get("exit_code"),
+        note=job.get("note") or "",  # A node of 0.12.0 sends none.
     )
 
 

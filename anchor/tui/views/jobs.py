@@ -84,7 +84,7 @@ class JobsTable:
         if has_cursor:
             canvas.mark(0, 1 + self._cursor.row - self._visible.start, canvas.width)
         job, top = rows[self._cursor.row], 1 + len(self._visible)
-        note = job.problem or job.schedule
+        note = job.problem or "; ".join(filter(None, (job.schedule, job.note)))
         if self.page.has_more or len(self._visible) < len(rows):
             note = f"{self._cursor.row + 1} of {len(rows)}{'+' * self.page.has_more}: {note}"
         for y, line in enumerate(wrap(note, canvas.width)[:NOTE_ROWS], top):

@@ -1,8 +1,10 @@
 """Hours in the life of one job, with the real protocol, in virtual time against one register.
 
 ``tests/simulation/workloads/ticks.py`` runs the protocol against Raft, but only for seconds. Here
-the hosts act as ``cron`` does, responses get lost, schedules change and the cluster is restored.
-A host of 0.11.0 is modeled by what it does to the record: it writes only claims, without progress.
+the hosts act as ``cron`` or as a Python loop does, responses get lost, schedules change, and the
+record is deleted or restored. ``World.history`` has what really happened.
+
+``tests/released/test_job_stories.py`` runs the same stories with the real code of 0.12.0.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import json
 import random
 import types
 from collections import Counter
+from dataclasses import dataclass, replace
 from email.utils import formatdate
 from types import SimpleNamespace
 
@@ -24,7 +27,8 @@ from anchor.conventions.jobs import Record, parse_job
 from anchor.conventions.revisions import revision_by_clock
 
 START = 1_800_000_000
-CLAIM_FIELDS = ("time", "owner", "schedule", "claimed")
+OLD_FIELDS = {"time", "owner", "schedule", "claimed", "last", "running", "next", "due"}
+SUCCESS, FAILURE, MISS = "success", "failure", "miss"
 _POLL_SECONDS = 5  # The real second would only make this slower.
 
 
@@ -33,8 +37,44 @@ def sleep(seconds):
     yield seconds
 
 
+@dataclass
+class TrueRun:
+    """A run as it really went. It has no ``result`` while it is in progress."""
+
+    time_ms: int
+    start: float
+    end: float | None = None
+    result: str | None = None
+
+
+class ModelOfOldProtocol(TickProtocol):
+    """Acts as 0.12.0 does: only its claims create the record, and its loops only ``report``.
+
+    :class:`Host` erases the fields that 0.12.0 does not know.
+    """
+
+    async def next(self, pause):
+        self.is_running = False
+        return await super().next(pause)
+
+    async def leave(self, _error=None):
+        self.is_running = False
+        await super().leave()
+
+    def _first_record(self, _reading):
+        return Record()
+
+    def _prepare_claim(self, reading, due_ms):
+        claim, record = super()._prepare_claim(reading, due_ms)
+        if self.is_loop:
+            record = replace(record, progress=record.progress._replace(due_ms=None))
+        return claim, record
+
+
 class World:
     """The clock, the job's key and the hosts."""
+
+    protocol, old_protocol, parse_job = TickProtocol, ModelOfOldProtocol, staticmethod(parse_job)
 
     def __init__(self, seed, loss=0.0):
         self.rng = random.Random(seed)
@@ -43,6 +83,8 @@ class World:
         self.value, self.mod_revision, self.revision = None, 0, 1
         self.down_until = 0.0
         self.runs = Counter()  # by scheduled time
+        self.history = []
+        self.has_false_success = False  # whether a tick has named a success that was none
         self.lock_holder = None
         self.writes, self.has_erased_claim = 0, False
         self.hosts = []
@@ -66,7 +108,8 @@ class World:
 
     @property
     def job(self):
-        return self.value and parse_job(b"j.ticks", self.value, self.revision, int(1000 * self.now))
+        now_ms = int(1000 * self.now)
+        return self.value and self.parse_job(b"j.ticks", self.value, self.revision, now_ms)
 
     def states(self, seconds):
         """Let time pass, and return all states that the job had."""
@@ -87,13 +130,20 @@ class World:
         self.value, self.mod_revision = backup
         self.revision = revision_by_clock(self.now)
 
+    def delete(self):
+        self.value, self.mod_revision, self.revision = None, 0, self.revision + 1
+
     def close(self):
         for host in self.hosts:
             host.kill()
 
 
 class Host:
-    """A process of ``cron``, which is also the protocol's ``Host`` and its ``Operations``."""
+    """A process of the job, which is also the protocol's ``Host`` and its ``Operations``.
+
+    Unless it ``is_cron``, it is a Python loop. If its ``exit_code`` is None, each run raises an
+    exception, and a supervisor restarts the process. Only ``has_with`` records that exception.
+    """
 
     def __init__(self, world, period, **options):
         self._world, self._name = world, f"host{len(world.hosts)}"
@@ -103,36 +153,75 @@ class Host:
         self.exit_code = 0
         self.is_running = self.is_stopped = False
         self._skew = options.get("skew", 0)
-        self._is_cron = options.get("is_cron", True)
-        schedule = Interval(1000 * period)
-        self._protocol = TickProtocol(self, "j", schedule, options.get("grace", 300), self)
-        self._protocol.has_heartbeats = self._is_cron
+        self.is_cron, self._has_with = options.get("is_cron", True), options.get("has_with", True)
+        self._schedule, self._grace = Interval(1000 * period), options.get("grace", 300)
+        self._starts, self._current = 0, None
+        self._start_process()
         self._task = self._run()
         world.spawn(self._task)
+
+    def _start_process(self):
+        kind = self._world.old_protocol if self.is_old else self._world.protocol
+        self._protocol = kind(self, "j", self._schedule, self._grace, self)
+        self._protocol.is_loop, self._protocol.is_closed = not self.is_cron, self.is_stopped
+        self._starts += 1
 
     def stop(self):
         self.is_stopped = self._protocol.is_closed = True
 
     def kill(self):
         self.is_stopped = True
+        self._end(MISS)
         self._task.close()
 
+    def _end(self, result):
+        if self._current:
+            self._current.end, self._current.result = self._world.now, result
+        if self._world.lock_holder is self:
+            self._world.lock_holder = None
+        self._current, self.is_running = None, False
+
     async def _run(self):
-        protocol, world = self._protocol, self._world
-        while tick := await protocol.next(lambda seconds: sleep(_POLL_SECONDS * seconds)):
+        world = self._world
+        while tick := await self._protocol.next(lambda seconds: sleep(_POLL_SECONDS * seconds)):
             world.runs[to_ms(tick.time)] += 1
-            if self.has_lock and world.lock_holder and not world.lock_holder.is_stopped:
-                await protocol.finish(None)
-                continue
-            world.lock_holder, self.is_running = self, True
-            end = world.now + self.run_seconds()
-            while world.now < end and not self.is_stopped:
-                await sleep(min(_POLL_SECONDS, end - world.now))
-                if self._is_cron:
-                    await protocol.heartbeat()
-            world.lock_holder, self.is_running = None, False
-            await protocol.finish(None if self.is_stopped else self.exit_code)
-        await protocol.flush()
+            if success := getattr(tick, "last_success", None):
+                times = (each.time_ms for each in world.history[::-1] if each.result == SUCCESS)
+                world.has_false_success |= to_ms(success) not in times
+            self._current = TrueRun(to_ms(tick.time), world.now)
+            world.history.append(self._current)
+            if self.has_lock and self.is_cron and world.lock_holder:
+                self._end(MISS)
+                await self._protocol.abandon(is_skipped=True)
+            elif await self._work():
+                await self._report()
+            else:
+                self._end(MISS)
+                break
+        await self._protocol.leave()
+
+    async def _work(self):
+        """Return False if a stop has interrupted the run."""
+        world = self._world
+        world.lock_holder, self.is_running = world.lock_holder or self, True
+        end = world.now + self.run_seconds()
+        while world.now < end and not self.is_stopped:
+            await sleep(min(_POLL_SECONDS, end - world.now))
+            if self.is_cron or not self.is_old:
+                await self._protocol.heartbeat()
+        return not self.is_stopped
+
+    async def _report(self):
+        protocol, code = self._protocol, self.exit_code
+        if code is None:
+            self._end(FAILURE if self._has_with else MISS)
+            if self._has_with:
+                await protocol.leave(ValueError())
+            self._start_process()
+        else:
+            self._end(FAILURE if code else SUCCESS)
+            if code or self.is_cron or self.is_old:
+                await protocol.finish(code)
 
     def wall_clock_ms(self):
         return int(1000 * (self._world.now + self._skew))
@@ -141,9 +230,10 @@ class Host:
         return self._world.now
 
     def owner(self):
-        return self._name
+        return f"{self._name}.{self._starts}"
 
-    name = owner
+    def name(self):
+        return self._name
 
     def log(self, _level, _message):
         pass
@@ -186,8 +276,8 @@ class Host:
     def _write(self, put):
         world, fields = self._world, json.loads(put["value"])
         if self.is_old:
-            fields = {name: fields[name] for name in CLAIM_FIELDS}
-            if world.value and fields["time"] == json.loads(world.value)["time"]:
+            fields = {name: value for name, value in fields.items() if name in OLD_FIELDS}
+            if not fields["claimed"]:
                 return
         old, world.value = world.value, json.dumps(fields).encode()
         if old:

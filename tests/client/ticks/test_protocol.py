@@ -6,77 +6,15 @@ from contextlib import closing
 
 import pytest
 
-from anchor.conventions.jobs import FAILED, LOST, OK, OVERDUE, PROBLEMS, RUNNING
+from anchor.conventions.jobs import FAILED, LOST, OK, OVERDUE, PROBLEMS, RUNNING, STALLED, UNKNOWN
 from tests.client.ticks.simulation import World
-
-PERIODS = (20, 60, 180, 420, 900)
+from tests.client.ticks.stories import CHECKS
 
 
 @pytest.fixture
 def world():
     with closing(World(1)) as world:
         yield world
-
-
-def run_lengths(rng):
-    longest = rng.choice((1, 40, 1500))
-    return lambda: longest * rng.random()
-
-
-def check_no_time_runs_twice(seed):
-    with closing(World(seed, loss=0.05)) as world:
-        rng, backups = world.rng, []
-
-        def start():
-            world.start(
-                rng.choice(PERIODS), grace=rng.choice((300, 3600)), run_seconds=run_lengths(rng),
-                skew=rng.choice((0, 0, 0, 3, -3, -500)), is_old=rng.random() < 0.2,
-            )  # fmt: skip
-
-        start()
-        for _ in range(12):
-            backups.append(world.backup())
-            world.advance(400 * rng.random())
-            if rng.random() < 0.4:
-                world.restore(rng.choice(backups[-3:]))
-            hosts = [host for host in world.hosts if not host.is_stopped]
-            if len(hosts) > rng.choice((0, 2)):
-                host = rng.choice(hosts)
-                rng.choice((host.stop, host.kill))()
-            start()
-        assert max(world.runs.values()) == 1, f"seed {seed}"
-        assert not world.has_erased_claim, f"seed {seed}"
-
-
-def check_a_healthy_job_never_warns(seed):
-    with closing(World(seed, loss=0.02)) as world:
-        rng = world.rng
-        period, backups = rng.choice(PERIODS), []
-        options = {"has_lock": rng.random() < 0.5, "is_cron": rng.random() < 0.8}
-        options |= {"run_seconds": run_lengths(rng), "grace": rng.choice((60, 300))}
-        if not options["is_cron"]:  # Nothing shows that a loop body is still running.
-            options["run_seconds"] = lambda: 1
-        hosts = [world.start(period, **options) for _ in range(rng.randint(1, 3))]
-        if rng.random() < 0.3:
-            world.start(period, is_old=True)
-        for _ in range(8):
-            states = world.states(700 * rng.random())
-            assert states.isdisjoint(PROBLEMS), f"seed {seed}: {states}"
-            event = rng.choice(("replace", "stop", "schedule", "restore"))
-            if event == "schedule":
-                period = rng.choice(PERIODS)
-            if event in {"replace", "schedule"}:
-                hosts.append(world.start(period, **options))
-            if event in {"replace", "schedule", "stop"} and len(hosts) > 1:
-                hosts.pop(0).stop()
-            backups.append(world.backup())
-            if event == "restore":
-                world.advance(20)  # A cron that stops during an outage cannot record that.
-                world.restore(rng.choice(backups))
-        assert world.runs, f"seed {seed}"
-
-
-CHECKS = [check_no_time_runs_twice, check_a_healthy_job_never_warns]
 
 
 @pytest.mark.parametrize("check", CHECKS)
@@ -136,11 +74,94 @@ def test_an_outcome_is_written_after_an_outage(world):
     assert world.advance(630) == FAILED
 
 
-def test_only_a_claim_brings_back_a_retired_job(world):
-    world.start(3600, run_seconds=lambda: 100)
-    world.advance(3600 - world.now % 3600 + 30)
-    world.value, world.mod_revision = None, 0
+def start_after_a_time(world, period, **options):
+    world.advance(period - world.now % period + 10)
+    return world.start(period, **options)
+
+
+def test_a_deleted_record_returns_with_a_running_process_but_not_with_one_that_stops(world):
+    host = start_after_a_time(world, 3600, run_seconds=lambda: 600)
+    world.advance(3600)
+    world.delete()
+    assert world.advance(60) == RUNNING
+    world.delete()
+    host.stop()
     assert world.states(600) == {None}
+
+
+def test_a_deletion_during_a_long_run_does_not_repeat_the_time_of_another_host(world):
+    start_after_a_time(world, 600, run_seconds=lambda: 660)
+    world.advance(600)
+    other = world.start(600)
+    other.exit_code = 1
+    assert world.advance(640) == FAILED
+    other.kill()
+    world.delete()
+    world.advance(200)
+    assert list(world.runs.values()) == [1, 1]
+
+
+def test_a_new_job_is_listed_at_once_and_is_overdue_if_its_process_dies(world):
+    host = start_after_a_time(world, 3600)
+    assert world.advance(15) == UNKNOWN
+    job = world.job.to_json()
+    assert (job["schedule"], job["claimed"]) == ("@every 3600s", None)
+    assert job["note"] == "it has not run yet"
+    assert world.job.record.progress.next_ms == 3_600_000 * (world.now // 3600 + 1)
+    host.kill()
+    assert world.advance(3600 + 360) == OVERDUE
+
+
+def test_an_edited_schedule_is_shown_before_its_first_run(world):
+    host = start_after_a_time(world, 86_400)
+    world.advance(20)
+    host.stop()
+    host = world.start(20)
+    world.advance(100)
+    host.stop()
+    world.start(86_400)
+    world.advance(30)
+    assert world.job.record.schedule == "@every 86400s"
+    assert world.job.record.progress.next_ms % 86_400_000 == 0
+
+
+def test_an_older_success_does_not_hide_a_newer_failure(world):
+    start_after_a_time(world, 600, run_seconds=lambda: 1000)
+    world.advance(620)
+    world.start(600).exit_code = 1
+    assert world.advance(1100) == FAILED
+    assert world.job.record.progress.success_ms == min(world.runs)
+
+
+@pytest.mark.parametrize("is_cron", [True, False])
+def test_one_interrupted_run_is_shown_and_two_in_a_row_are_a_problem(world, is_cron):
+    options = {"is_cron": is_cron, "run_seconds": lambda: 60}
+    host = start_after_a_time(world, 3600, **options)
+    assert world.advance(2 * 3600 - 600) == OK
+    for state in UNKNOWN, STALLED:
+        world.advance(3600 - world.now % 3600 + 30)
+        host.stop() if is_cron else host.kill()
+        host = world.start(3600, **options)
+        assert world.advance(200) == state
+        assert "the run on host" in (world.job.problem or world.job.note)
+    assert world.advance(3400) == STALLED  # during the next run
+    assert world.advance(100) == OK
+
+
+def test_a_restored_job_is_not_ok_and_is_overdue_if_no_host_returns(world):
+    host = world.start(600)
+    world.advance(1300)
+    host.kill()
+    world.restore(world.backup())
+    assert world.states(3500) == {UNKNOWN}
+    assert world.advance(200) == OVERDUE
+
+
+def test_a_clock_that_is_ahead_records_no_success_for_a_time_that_is_still_to_come(world):
+    world.start(600, skew=3600)
+    assert world.advance(1300) in {OK, UNKNOWN}
+    assert world.runs
+    assert world.job.record.progress.success_ms is None
 
 
 @pytest.mark.parametrize("skew", [-3600, 3600])
@@ -149,7 +170,17 @@ def test_a_wrong_clock_makes_no_job_late(world, skew):
     assert world.states(2000).isdisjoint(PROBLEMS)
 
 
-def test_a_frequent_job_writes_its_outcome_once_a_minute(world):
-    world.start(10)
+@pytest.mark.parametrize("is_cron", [True, False])
+def test_a_frequent_job_writes_its_outcome_once_a_minute_and_says_so(world, is_cron):
+    world.start(10, is_cron=is_cron)
     world.advance(600)
     assert world.writes <= len(world.runs) + 11
+    notes = {world.advance(10) and world.job.note for _ in range(6)}
+    assert any("once a minute" in note for note in notes if note)
+
+
+def test_a_frequent_job_with_a_stuck_lock_writes_little_more_than_its_claims(world):
+    world.lock_holder = object()
+    world.start(10, has_lock=True)
+    assert world.advance(3000) == STALLED
+    assert world.writes <= len(world.runs) + 16

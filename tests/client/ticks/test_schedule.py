@@ -8,6 +8,7 @@ import sys
 import time
 import zoneinfo
 from datetime import UTC, datetime, timedelta
+from itertools import pairwise
 
 import pytest
 
@@ -252,3 +253,12 @@ def test_only_named_zones_need_a_database(monkeypatch):
         assert times("@daily", "2027-01-01T00:00Z", 1, "+06:00") == ["2027-01-02T00:00+06:00"]
     finally:
         zoneinfo.reset_tzpath()
+
+
+@pytest.mark.parametrize("cron", ["*/20 9-17 * * mon-fri", "30 2 * * *", "@monthly", "0 0 29 2 *"])
+def test_the_bound_of_the_intervals_is_within_an_hour_of_the_longest(cron):
+    schedule, times = make_schedule(None, cron, "Europe/Berlin"), [1_800_000_000_000]
+    while len(times) < 3 or times[-1] - times[0] < 370 * 86_400_000:
+        times.append(schedule.after(times[-1]))
+    longest_ms = max(b - a for a, b in pairwise(times[1:]))
+    assert 0 <= schedule.max_interval_ms(times[0]) - longest_ms <= 3_600_000

@@ -48,7 +48,6 @@ class Hourly:
         self.ticks = client.ticks(name, every=timedelta(hours=1), **options)
         self._protocol = self.ticks._protocol
         self._protocol._host.wall_clock_ms = lambda: self.START + round(HOUR * self.hour)
-        self._protocol._before_start = self._protocol._current_period().start
 
     def at(self, hour):
         """Set the clock; return the hour of the tick, or None if the process would wait."""
@@ -65,6 +64,11 @@ class Hourly:
         return self.tick and (to_ms(self.tick.time) - self.START) / HOUR
 
 
+def job_of(client, name):
+    (job,) = client.administer("GET", f"/jobs?prefix={name}")["jobs"]
+    return job
+
+
 def test_a_reported_outcome_gives_the_job_its_state(cluster, name):
     with Client(endpoints(cluster)) as client, client.ticks(name, every=0.01) as ticks:
         with pytest.raises(RuntimeError, match="no run to report"):
@@ -73,8 +77,42 @@ def test_a_reported_outcome_gives_the_job_its_state(cluster, name):
         for exit_code, state in (3, "failed"), (0, "ok"):
             ticks.report(exit_code)
             next(ticks)  # The claim includes an outcome that could not be written.
-            (job,) = client.administer("GET", f"/jobs?prefix={name}")["jobs"]
+            job = job_of(client, name)
             assert (job["state"], job["last"]["exit_code"]) == (state, exit_code)
+
+
+def test_the_next_tick_is_a_success_and_an_exception_is_a_failure(cluster, name):
+    def fail_at_the_third_tick():
+        with client.ticks(name, every=0.01) as ticks:
+            seen.extend([next(ticks), next(ticks), next(ticks)])
+            assert job_of(client, name)["state"] == "ok"
+            raise KeyError("secret")
+
+    with Client(endpoints(cluster)) as client:
+        seen = []
+        with pytest.raises(KeyError):
+            fail_at_the_third_tick()
+        assert [tick.last_success for tick in seen] == [None, seen[0].time, seen[1].time]
+        assert " raised KeyError at " in job_of(client, name)["problem"]
+        with client.ticks(name, every=0.01) as ticks:
+            tick = next(ticks)
+        assert (tick.previous, tick.last_success) == (seen[2].time, seen[1].time)
+
+
+def test_a_run_sends_heartbeats_and_leaving_it_is_no_success(cluster, name, monkeypatch):
+    def has_heartbeat():
+        (run,) = job_of(client, name)["running"]
+        return run["seen"] > run["start"]
+
+    monkeypatch.setattr(protocol, "_HEARTBEAT_SECONDS", 0.01)
+    monkeypatch.setattr(protocol.TickProtocol, "retry_seconds", 0.01)
+    with Client(endpoints(cluster)) as client:
+        with client.ticks(name, every=0.01) as ticks:
+            next(ticks)
+            eventually("it sends a heartbeat", has_heartbeat)
+        job = eventually("it has ended", lambda: (job := job_of(client, name))["note"] and job)
+        assert (job["state"], job["last_success"]) == ("unknown", None)
+        assert "was interrupted" in job["note"]
 
 
 def test_each_time_goes_to_one_process_across_a_failover(cluster, name):
@@ -120,6 +158,7 @@ def test_only_the_latest_missed_time_is_delivered_and_only_within_grace(cluster,
 def test_a_clock_in_the_future_is_reported_and_blocks_nobody(cluster, name, caplog):
     with Client(endpoints(cluster)) as client:
         correct, ahead = Hourly(client, name, 0), Hourly(client, name, 8999)
+        assert correct.at(0) is None
         assert [ahead.at(9000), ahead.at(9001)] == [9000, 9001]
         assert "this host's clock shows" in caplog.text
         assert [correct.at(1), ahead.at(9002), correct.at(2)] == [1, 9002, 2]
@@ -128,7 +167,7 @@ def test_a_clock_in_the_future_is_reported_and_blocks_nobody(cluster, name, capl
         assert correct.at(9000) is None
         assert f"delete the key '{name}.ticks'" in caplog.text
         client.delete(f"{name}.ticks")
-        assert correct.at(9001) == 9001
+        assert [correct.at(9001), correct.at(9002)] == [None, 9002]
 
 
 @pytest.mark.parametrize("is_applied", [True, False])

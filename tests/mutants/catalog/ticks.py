@@ -36,8 +36,16 @@ TICKS = (
         "progress-written-after-a-restore",
         "an outcome makes a restored record look new, and a time that it lacks runs again",
         "client/ticks/protocol.py",
-        "if not mod_revision or record.predates_restore(revision, node_ms):",
-        "if not mod_revision:",
+        "elif not mod_revision or record.predates_restore(revision, node_ms):",
+        "elif not mod_revision:",
+        Tested(f"{_STORIES}[check_no_time_runs_twice]"),
+    ),
+    Mutant(
+        "deleted-record-blocks-nothing",
+        "a time runs again after the record of its claim was deleted",
+        "client/ticks/protocol.py",
+        "((first_ms, last_ms),), reporter",
+        "((0, 0),), reporter",
         Tested(f"{_STORIES}[check_no_time_runs_twice]"),
     ),
     Mutant(

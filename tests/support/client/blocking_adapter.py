@@ -295,6 +295,9 @@ def client_kind(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
 class BlockingTicks(BlockingWatch):
     """An asyncio iterator over ticks with the blocking interface."""
 
+    def __exit__(self, *exception: object) -> None:
+        self._loop.run(self._watch.__aexit__(*exception))
+
     def report(self, exit_code: int) -> None:
         """Record the outcome of the latest tick."""
         self._loop.run(self._watch.report(exit_code))

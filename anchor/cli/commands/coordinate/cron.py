@@ -3,7 +3,7 @@
 - This process claims nothing while its command runs, so its own runs never overlap. It warns if a
   run passes the next scheduled time, and ends a run that exceeds ``--time-limit``.
 - A failed run is recorded and not repeated. The schedule continues.
-- A run that a lock skips, or that a stop of this process ends, leaves the last outcome as it is.
+- A run that a lock skips, or that a stop of this process ends, is a miss and has no outcome.
 """
 
 from __future__ import annotations
@@ -19,7 +19,14 @@ from anchor.agent.runner.supervisor import CRON, Stopped, Supervisor
 from anchor.cli.commands.coordinate import skipped_runs
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
-from anchor.cli.options.options import OWN, TICK_PREVIOUS, TICK_SKIP_FILE, TICK_TIME, Option
+from anchor.cli.options.options import (
+    OWN,
+    TICK_LAST_SUCCESS,
+    TICK_PREVIOUS,
+    TICK_SKIP_FILE,
+    TICK_TIME,
+    Option,
+)
 from anchor.cli.parse.subcommands import Subcommand, check_name
 from anchor.cli.terminal.errors import fail, print_error, print_line
 from anchor.cli.terminal.journald import INFO
@@ -72,27 +79,28 @@ def run(client: Client, plan: RunSubcommand) -> int:
     logger.setLevel(logging.INFO)
     logger.propagate = False
     protocol = internal.tick_protocol(ticks)
-    protocol.has_heartbeats = True
+    protocol.is_loop = False
     with contextlib.suppress(Stopped):
         while True:
             with supervisor.interruptible():
                 tick = next(ticks)
-            run_sync(protocol.finish(*_run_command(supervisor, plan, tick, protocol)))
-    run_sync(protocol.flush())
+            run_sync(_run_command(supervisor, plan, tick, protocol))
+    run_sync(protocol.leave())
     client.close()
     return exit_by_signal(supervisor.stop_signal)
 
 
-def _run_command(
+async def _run_command(
     supervisor: Supervisor, plan: RunSubcommand, tick: Tick, protocol: TickProtocol
-) -> tuple[int | None, str]:
-    """Return the exit code and the error. A run that was skipped or stopped has neither."""
+) -> None:
+    """Run the command once, and record how it has ended."""
     time = tick.time.isoformat()
-    previous = "" if tick.previous is None else tick.previous.isoformat()
+    earlier = {TICK_PREVIOUS: tick.previous, TICK_LAST_SUCCESS: tick.last_success}
     subject = f"{plan.operands[0]}: the run for {time}"
     _log(logging.INFO, f"{subject} starts")
     with skipped_runs.marker() as marker:
-        variables = {TICK_TIME: time, TICK_PREVIOUS: previous, TICK_SKIP_FILE: marker}
+        variables = {TICK_TIME: time, TICK_SKIP_FILE: marker}
+        variables |= {name: each.isoformat() if each else "" for name, each in earlier.items()}
         command = command_of(plan).with_variables(
             {name: os.fsencode(text) for name, text in variables.items()}
         )
@@ -101,20 +109,18 @@ def _run_command(
         except CommandError as error:
             reason = f"could not start: {command.name}: {error.reason}"
             _log(logging.WARNING, f"{subject} {reason}")
-            return _NOT_STARTED, reason
+            return await protocol.finish(_NOT_STARTED, reason)
         is_late = _await_run(running, plan, subject, protocol)
         code = running.exit_code
         if code == LOCKED and not is_late and skipped_runs.is_marked(marker):
             _log(logging.INFO, f"{subject} was skipped, because its lock is held")
-            return None, ""
+            return await protocol.abandon(is_skipped=True)
     _log(logging.WARNING if code else logging.INFO, f"{subject} {describe_exit(code)}")
     if is_late:
-        return shell_exit_code(code), "exceeded --time-limit"
-    if not code:
-        return 0, ""
-    if supervisor.was_stopped(running):
-        return None, ""
-    return shell_exit_code(code), describe_exit(code)
+        return await protocol.finish(shell_exit_code(code), "exceeded --time-limit")
+    if code and supervisor.was_stopped(running):
+        return await protocol.abandon()
+    return await protocol.finish(shell_exit_code(code), describe_exit(code) if code else "")
 
 
 def _await_run(running: Run, plan: RunSubcommand, subject: str, protocol: TickProtocol) -> bool:
@@ -158,7 +164,8 @@ SUBCOMMANDS = {
         "Start it on several hosts: each scheduled time goes to at most one of the processes that "
         "use NAME. SCHEDULE is a cron expression in quotes, for example '*/5 * * * *', "
         "@daily, or an interval such as '@every 90s'. ANCHOR_TICK_TIME gives the command its "
-        "scheduled time. A failed run is not repeated, and jobs shows it. Of the times that were "
+        "scheduled time, and ANCHOR_TICK_LAST_SUCCESS that of the last successful run. "
+        "A failed run is not repeated, and jobs shows it. Of the times that were "
         "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
         "is stopped.",
         examples=("anchor.pyz cron jobs/cleanup '*/5 * * * *' -- ./cleanup.sh",), page="locks",

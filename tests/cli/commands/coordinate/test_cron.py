@@ -182,6 +182,15 @@ def test_a_stop_of_cron_is_no_failure(node):
         assert process.wait() == -signal.SIGTERM
     job = job_of(node, "stopped")
     assert (job["last"], job["problem"]) == (None, None)
+    listing = run("jobs", "stopped", f"--endpoints=127.0.0.1:{node.http_port}").stdout.decode()
+    assert all(text in listing for text in (" unknown ", "was interrupted at", "* * * in UTC"))
+
+
+def test_the_last_success_stays_behind_a_failed_run(node):
+    script = "echo got $ANCHOR_TICK_TIME $ANCHOR_TICK_LAST_SUCCESS; [ -z $ANCHOR_TICK_PREVIOUS ]"
+    with cron(node, "covering", "@every 100ms", script=script) as process:
+        (first,), second, third = (read_until(process, "got ").split()[1:] for _ in range(3))
+    assert second[1] == third[1] == first
 
 
 def test_a_stop_records_an_outcome_that_an_outage_has_delayed(monkeypatch):
@@ -190,12 +199,14 @@ def test_a_stop_records_an_outcome_that_an_outage_has_delayed(monkeypatch):
     client.attach_mock(protocol, "protocol")
     client.ticks.return_value.__next__.side_effect = [mock.sentinel.tick, Stopped]
     monkeypatch.setattr(internal, "tick_protocol", lambda _: protocol)
-    monkeypatch.setattr(cron_command, "_run_command", lambda *_: (3, "exited with 3"))
+    monkeypatch.setattr(
+        cron_command, "_run_command", lambda *_: protocol.finish(3, "exited with 3")
+    )
     for name in ("Supervisor", "exit_by_signal", "logging"):
         monkeypatch.setattr(cron_command, name, mock.MagicMock())
     cron_command.run(client, parse_command_line(["cron", "n", "@daily", "--", "sh"], {}, "anchor"))
     finish = mock.call.protocol.finish(3, "exited with 3")
-    assert client.method_calls[1:] == [finish, mock.call.protocol.flush(), mock.call.close()]
+    assert client.method_calls[1:] == [finish, mock.call.protocol.leave(), mock.call.close()]
 
 
 def test_a_run_that_a_lock_skips_is_no_failure_but_the_same_code_of_its_command_is(node):

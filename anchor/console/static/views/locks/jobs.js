@@ -15,10 +15,10 @@ import { loadJobs } from "./requests.js";
 const RELOAD_MS = 2000; // a job becomes overdue without a write, so a watch would not report it
 const MAX_JOBS = 200; // that are shown; the filter finds the others
 const USUAL_PREFIX = "jobs/";
-const TONES = { lost: "bad", overdue: "bad", failed: "bad", running: "info", ok: "good" };
+const TONES = { running: "info", ok: "good" };
 const COLUMNS = [
   { label: "Job", cell: nameOf },
-  { label: "State", cell: ({ state }) => badge(state, TONES[state]) },
+  { label: "State", cell: ({ state, problem }) => badge(state, problem ? "bad" : TONES[state]) },
   { label: "Runs", grow: true, cell: runsOf },
   { label: "Next run", numeric: true, cell: ({ next }) => (next ? timestamp(next) : "–") },
 ];
@@ -67,15 +67,15 @@ function nameOf({ name, schedule }) {
   return [link, h(".muted.small", printable(schedule))];
 }
 
-function runsOf({ problem, running, last }) {
+function runsOf({ problem, note, running, last }) {
   const current = running.map(({ host, start }) => {
     return h("div", "Started at ", timestamp(start), ` on ${printable(host)}.`);
   });
-  const unknown = !running.length && h(".muted", "No run has reported its outcome.");
   return [
     problem && h("div", h("strong", sentence(printable(problem)))),
+    note && h("div", sentence(printable(note))),
     current,
-    last ? lastRun(last) : unknown,
+    last && lastRun(last),
   ];
 }
 
