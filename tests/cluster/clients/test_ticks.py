@@ -227,6 +227,8 @@ def test_a_claim_survives_the_cancellation_of_its_task(cluster, name):
         async with aio.Client(endpoints(cluster)) as client, client.ticks(name, 0.05) as ticks:
             first, original = await anext(ticks), client.txn
 
+            await ticks.report(0)
+
             async def cancel_after(*arguments):
                 await original(*arguments)
                 raise asyncio.CancelledError
@@ -234,6 +236,7 @@ def test_a_claim_survives_the_cancellation_of_its_task(cluster, name):
             client.txn = cancel_after
             with pytest.raises(asyncio.CancelledError):
                 await anext(ticks)
+            client.txn = original
             assert (await anext(ticks)).previous == first.time
 
     asyncio.run(main())
