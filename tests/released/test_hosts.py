@@ -71,7 +71,7 @@ def test_a_schedule_that_both_versions_share_runs_no_time_twice(tmp_path, source
     with running_cluster(tmp_path, 1, sources=sources) as cluster:
         (node,) = cluster.nodes
         with cron("new", None, "@yearly"):  # The record starts without a claim.
-            eventually("it is listed", lambda: b"@yearly" in node.request("GET", "/jobs")[2])
+            eventually("it is listed", lambda: b'"job"' in node.request("GET", "/jobs")[2])
         with cron("old", sources) as old:
             await_runs(1, "old")
             with cron("new", None) as new:

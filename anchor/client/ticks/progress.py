@@ -60,11 +60,12 @@ class Reporter(NamedTuple):
     def with_run(self, progress: Progress, run: Run | None, end: End | None) -> Progress:
         """Return the progress with this process's unfinished run and the end of its latest one."""
         was_listed = any(each.owner == self.owner for each in progress.running)
+        is_guarded = end and end.is_skipped and self._live(progress)  # The lock did its job.
         updated = progress
         if end and isinstance(end.result, Outcome):
             if was_listed or not self._is_repetition(end.result, progress):
                 updated = self._with_outcome(progress, end.time_ms, end.result)
-        elif end and was_listed and not (end.is_skipped and self._live(progress)):
+        elif end and isinstance(end.result, Miss) and was_listed and not is_guarded:
             updated = progress.with_miss(end.result)
         return self._with_own(updated, run) if run or was_listed or updated != progress else updated
 
