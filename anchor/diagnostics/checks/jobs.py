@@ -1,4 +1,4 @@
-"""Checks that no job below ``jobs/`` has failed, is overdue or is lost."""
+"""Checks that no job below ``jobs/`` has a problem."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ def check_jobs(cluster: Cluster) -> list[Finding]:
         name, problem = (printable(each[field], _SHOWN_CHARACTERS) for field in ("name", "problem"))
         state = "has failed" if each["state"] == FAILED else f"is {each['state']}"
         command = client_command(cluster, "jobs", each["name"])
-        fix = Fix("A successful run clears this, as does deleting NAME.ticks. See the job", command)
+        fix = Fix("The next successful run clears this. See the job", command)
         findings.append(Finding(Result.WARN, f"the job '{name}' {state}: {problem}", fix=fix))
     findings += unchecked_keys(cluster, "jobs", "jobs")
-    return findings or passed("found no failed, overdue or lost job below jobs/")
+    counts = f"{search.get('ok', 0)} of {search.get('total', 0)} are ok"
+    return findings or passed(f"no job below jobs/ has a problem, and {counts}")

@@ -250,7 +250,7 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
         ),
         _gauge(
             "job_problem",
-            "1 for each failed, overdue or lost job below jobs/ that the caller may read.",
+            "1 for each failed, overdue, lost or stalled job below jobs/ that the caller may read.",
             "name",
             "state",
         ),
