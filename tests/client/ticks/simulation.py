@@ -4,7 +4,7 @@
 the hosts act as ``cron`` or as a Python loop does, responses get lost, schedules change, and the
 record is deleted or restored. ``World.history`` has what really happened.
 
-``tests/released/test_job_stories.py`` runs the same stories with the real code of 0.12.0.
+``test_old_hosts.py`` runs the same stories with the real code of 0.12.0.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The stories of a job in virtual time, with the last release's real code on some hosts or all."""
+"""The stories of a job in virtual time, with the real code of 0.12.0 on some hosts or all."""
 
 from __future__ import annotations
 
@@ -11,15 +11,23 @@ import pytest
 
 from tests.client.ticks.simulation import World
 from tests.client.ticks.stories import CHECKS, check_the_verdict_is_true
-from tests.support.released.running import only_last
+from tests.support.released.versions import NoHistoryError, since, sources_of
 
-pytestmark = [pytest.mark.system, only_last]
+pytestmark = pytest.mark.system
 
 MODULES = (
     "anchor.conventions.jobs",
     "anchor.client.ticks.progress",
     "anchor.client.ticks.protocol",
 )
+
+
+@pytest.fixture
+def sources():
+    try:
+        return sources_of(since("0.12.0")[0].commit)
+    except NoHistoryError as error:
+        pytest.skip(str(error))
 
 
 def load(sources):
