@@ -137,6 +137,11 @@ def set_failing(registration: Registration, reason: str, output: str) -> None:
     registration._set_failing(reason, output)
 
 
+def set_lost(registration: Registration, reason: str) -> None:
+    """Record a crash without closing the registration, so that an orderly close can retract it."""
+    registration._set_failing(reason, state="lost")
+
+
 def close_registration(registration: Registration, reason: str, *, is_crash: bool) -> None:
     """Close the registration. A crash is recorded as when an exception leaves its ``with``."""
     registration._has_crashed = is_crash

@@ -26,7 +26,7 @@ import re
 from fractions import Fraction
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
+from anchor.conventions.instance_states import FAILING, HEALTHY, LOST, STARTING
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -141,7 +141,7 @@ def last_departures(events: Sequence[Event]) -> list[Event]:
 def is_reused(departure: Event, states: Sequence[InstanceState], events: Sequence[Event]) -> bool:
     """Like ``is_taken``, for an instance of which only the removal is known."""
     later = _foreign_events_after(events, departure.key, departure.revision)
-    starting = (each for each in states if each.state == FAILING and not each.was_healthy)
+    starting = (e for e in states if e.state in {STARTING, FAILING} and not e.was_healthy)
     return any(each.is_created for each in later) or any(
         _is_foreign(each.key, departure.key) for each in starting
     )

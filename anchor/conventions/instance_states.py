@@ -15,7 +15,7 @@ The first row that applies gives the state. An instance without any key was stop
 ==========================  ===========
 the instance's key          healthy
 a maintenance key           maintenance
-a failure, and ``standby``  failing
+a failure, and ``standby``  failing, or starting if the record says so
 a record, and ``ENDING``    maintenance
 a record                    lost
 ==========================  ===========
@@ -37,14 +37,18 @@ if TYPE_CHECKING:
     from anchor.conventions.instances import Instance
 
 PREFIX = b"instance-states/"
-STATES = HEALTHY, FAILING, LOST, MAINTENANCE = "healthy", "failing", "lost", "maintenance"
+HEALTHY, STARTING, FAILING, LOST = "healthy", "starting", "failing", "lost"
+MAINTENANCE, REPLACED = "maintenance", "replaced"
+STATES = HEALTHY, STARTING, FAILING, LOST, MAINTENANCE
+"""What the keys tell. Only their history tells that a lost instance was ``REPLACED``."""
 DOWN, DEGRADED, STOPPED = "down", "degraded", "stopped"
-VERDICTS = DOWN, DEGRADED, MAINTENANCE, STOPPED, HEALTHY
+VERDICTS = DOWN, DEGRADED, STARTING, MAINTENANCE, STOPPED, HEALTHY
 """What a service can be, from worst to best. Only ``HEALTHY`` counts as ok."""
 PROBLEMS = DOWN, DEGRADED
 
 TTL_SECONDS = INSTANCE_TTL_SECONDS  # of an instance's key, by default
 FORGET_SECONDS = 24 * 3600  # the TTL of a record
+STARTING_SECONDS = 60  # how long a server may take to start
 REFRESH_SECONDS = 6 * 3600
 ENDING, ENDING_SECONDS = b"", 15
 MAX_OUTPUT_CHARACTERS = 300
@@ -68,6 +72,7 @@ class StateRecord:
     output: str = ""
     was_healthy: bool = False
     ttl_seconds: float = TTL_SECONDS
+    is_starting: bool = False  # It is not a state, because 0.12.0 would show that as lost.
 
     def encode(self) -> bytes:
         """Return the record as a JSON object, which includes the value of the instance's key."""
@@ -77,6 +82,7 @@ class StateRecord:
             "since": instances.format_time(self.since),
             "output": _excerpt(self.output),
             "was_healthy": self.was_healthy,
+            "is_starting": self.is_starting,
             "ttl": self.ttl_seconds,
             "instance": json.loads(value),
         }
@@ -112,12 +118,12 @@ class InstanceState:
 def verdict_of(counts: Mapping[str, int]) -> str:
     """Return a service's verdict from the number of its instances in each state.
 
-    Every view shows this verdict. A service that an operator has taken out is neither a problem
-    nor ok.
+    Every view shows this verdict. A service that is just starting, or that an operator has taken
+    out, is neither a problem nor ok.
     """
     if counts.get(FAILING) or counts.get(LOST):
         return DEGRADED if counts.get(HEALTHY) else DOWN
-    return next((state for state in (HEALTHY, MAINTENANCE) if counts.get(state)), STOPPED)
+    return next((each for each in (HEALTHY, STARTING, MAINTENANCE) if counts.get(each)), STOPPED)
 
 
 def state_prefix(prefix: bytes) -> bytes:
@@ -152,6 +158,7 @@ def parse_record(
             _excerpt(fields["output"]),
             fields["was_healthy"] is True,
             float(fields.get("ttl", TTL_SECONDS)),  # 0.6.0 does not write it.
+            fields.get("is_starting") is True,
         )
     except ValueError, TypeError, KeyError, OverflowError, RecursionError:
         return None
@@ -188,8 +195,9 @@ def _state_of(  # noqa: PLR0911 - one for each row of the table
     if not (record := parse_record(key, keys.get(names.record), root)):
         return None
     if record.state == FAILING and names.standby in keys:
+        state = STARTING if record.is_starting else FAILING
         return InstanceState(
-            key, record.instance, FAILING, record.since, record.output, record.was_healthy
+            key, record.instance, state, record.since, record.output, record.was_healthy
         )
     if keys.get(names.maintenance) == ENDING:
         return InstanceState(key, record.instance, MAINTENANCE, None, "the maintenance is ending")

@@ -121,7 +121,7 @@ def test_discovery(proxies, page, shell):
     ):  # tests/agent/discovery/test_recipes.py has servers that pass these checks
         shell.log_in_with(name, f"services/{name}/", f"instance-states/services/{name}/")
         with page.running(f"register {name}"):
-            eventually("it is failing", lambda: [*states().values()] == ["failing"])
+            eventually("it is starting", lambda: [*states().values()] == ["starting"])
     shell.log_in_with("dns", "/skydns/internal/web/", "instance-states//skydns/internal/web/")
     with page.running("/skydns/", {"10s": "1s"}) as output:
         wait_for("registered 10.0.0.7:8080", output)

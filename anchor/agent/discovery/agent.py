@@ -7,6 +7,10 @@ In the foreground of a terminal, Ctrl-C reaches the command directly, and leaves
 
 The key is removed as soon as the command exits. After a stop signal, the agent waits 2 s for the
 removal, and then drains anyway. If the removal succeeds during the drain, the drain starts again.
+
+A command that cannot start, or that exits by itself before it has served, leaves a lost instance
+whatever its exit code. It has served once a check has passed. Without a check, only its survival
+of ``STARTING_SECONDS`` shows that.
 """
 
 from __future__ import annotations
@@ -20,13 +24,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from anchor.agent.runner.checks import CheckError, Health, check_of
-from anchor.agent.runner.command import describe_exit
+from anchor.agent.runner.command import CommandError, describe_exit
 from anchor.agent.runner.supervisor import SERVER, Signal, Supervisor
 from anchor.client import ClientError, internal
 from anchor.client.clock import clock
 from anchor.client.core.backoff import MAX_BACKOFF_SECONDS, Delays
 from anchor.client.discovery.blocking import close_registrations
 from anchor.client.discovery.manager import WAIT_SECONDS
+from anchor.conventions.instance_states import STARTING_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,7 +48,9 @@ ECHO_SECONDS = 0.02
 """Signals this close count as one: timeout(1) signals its child, and then the whole group."""
 
 # As for systemd, these signals are a clean stop. One may reach the command before this process.
-_CLEAN_EXIT_CODES = {0, -signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGTERM, 128 + signal.SIGINT}
+_STOP_CODES = {-signal.SIGTERM, -signal.SIGINT, 128 + signal.SIGTERM, 128 + signal.SIGINT}
+# A command that handles the signal may exit with any code, so this process waits for its own.
+_LIKELY_STOP_SECONDS, _UNLIKELY_STOP_SECONDS = 1.0, 0.25
 _FIRST_INTERVAL_SECONDS = 0.1
 _POLL_SECONDS = 0.25
 
@@ -77,7 +84,13 @@ class RegistrationAgent:
         supervisor = Supervisor(SERVER, self.reporter, drain=self._events.put)
         # It starts first, because a lack of threads must not end a running command.
         threading.Thread(target=self._register, daemon=True, name="checks").start()
-        run = supervisor.start(self.command, self._events.put) if self.command.words else None
+        try:
+            run = supervisor.start(self.command, self._events.put) if self.command.words else None
+        except CommandError as error:
+            self._leave(str(error), is_crash=True)
+            close_registrations(None, "register exited", 0)
+            raise
+        started_at = clock()
         self._started.set()
         while (event := self._next_event(_POLL_SECONDS)) is None:
             self._report()
@@ -86,14 +99,33 @@ class RegistrationAgent:
             self._leave(f"stopped by {signal.Signals(event.number).name}")
             supervisor.stop(self._drain(event))
         else:
-            is_crash = event.exit_code not in _CLEAN_EXIT_CODES
-            self._leave(f"the command {describe_exit(event.exit_code)}", is_crash=is_crash)
+            self._leave_after_exit(event.exit_code, clock() - started_at)
         if run is not None:
             run.wait()
         if self._has_key():
             self.reporter.error("could not remove the key", "it will expire")
         close_registrations(None, "register exited", 0)  # Do not wait for the cluster again.
         return 0 if run is None else run.exit_code
+
+    def _leave_after_exit(self, code: int, uptime_seconds: float) -> None:
+        self._left.set()
+        reason = f"the command {describe_exit(code)}"
+        has_served = self.health.has_passed if self.check else uptime_seconds >= STARTING_SECONDS
+        if code in _STOP_CODES or (code == 0 and has_served):
+            self._leave(reason)
+            return
+        if code == 0:
+            reason += " before a check had passed" if self.check else " soon after its start"
+        if self._registration is not None and self._has_key():
+            internal.set_lost(self._registration, reason)
+        is_stop = self._receives_stop(_UNLIKELY_STOP_SECONDS if code else _LIKELY_STOP_SECONDS)
+        self._leave(reason, is_crash=not is_stop)
+
+    def _receives_stop(self, seconds: float) -> bool:
+        while event := self._next_event(seconds):  # An exit may be reported twice.
+            if isinstance(event, Signal):
+                return True
+        return False
 
     def _drain(self, first: Signal) -> Signal:
         """Wait for proxies, a second signal or an exit. Return the signal for the command."""
@@ -118,6 +150,7 @@ class RegistrationAgent:
 
     def _leave(self, reason: str, *, is_crash: bool = False) -> None:
         self._left.set()
+        self._started.set()
         self.reporter.info(f"deregistering: {reason}")
         if is_crash:  # A command that fails at once must leave a record too.
             self._opened.wait(WAIT_SECONDS)

@@ -96,8 +96,8 @@ class Registration(BaseRegistration, AwaitsToSelf):
                 raise
         return self
 
-    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self._note_exit(kind)
+    async def __aexit__(self, kind: type[BaseException] | None, error: object, *_: object) -> None:
+        self._note_exit(error)
         await self.close(exit_reason(kind))
 
     async def wait_registered(self, timeout: float | None = None) -> Literal[True]:

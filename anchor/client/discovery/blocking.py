@@ -5,6 +5,7 @@ from __future__ import annotations
 import _thread
 import atexit
 import contextlib
+import sys
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Literal, Self
@@ -97,8 +98,8 @@ class Registration(BaseRegistration):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self._note_exit(kind)
+    def __exit__(self, kind: type[BaseException] | None, error: object, *_: object) -> None:
+        self._note_exit(error)
         self.close(exit_reason(kind))
 
     def wait_registered(self, timeout: float | None = None) -> Literal[True]:
@@ -119,21 +120,33 @@ class Registration(BaseRegistration):
 
 
 def close_registrations(
-    operations: Operations[Any] | None, reason: str, seconds: float = WAIT_SECONDS
+    operations: Operations[Any] | None,
+    reason: str,
+    seconds: float = WAIT_SECONDS,
+    *,
+    is_crash: bool = False,
 ) -> None:
     """Close the registrations of one client, or of all. A key that remains will expire."""
     detect_fork()
     managers = [each for each in list(_managers.values()) if operations in {None, each.place[0]}]
     deadline = clock() + seconds
     for manager in managers:
-        manager.release_all(reason)
+        manager.release_all(reason, is_crash=is_crash)
     for manager in managers:
         with contextlib.suppress(Stopped):
             run_sync(manager.wait_until_ended(deadline - clock()))
         manager.stop()
 
 
-atexit.register(close_registrations, None, "the process exited")
+@atexit.register
+def _close_at_exit() -> None:
+    error = getattr(sys, "last_value", None)  # an uncaught one, which only a prompt survives
+    if isinstance(error, Exception) and not hasattr(sys, "ps1"):
+        close_registrations(None, exit_reason(type(error)), is_crash=True)
+    else:
+        close_registrations(None, "the process exited")
+
+
 call_after_fork(_managers.clear)
 
 

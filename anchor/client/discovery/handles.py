@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import warnings
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
@@ -16,7 +17,7 @@ from anchor.client.errors import ConfigTimeout
 from anchor.client.http.arguments import check_seconds, wrong_type
 from anchor.client.http.fork_safety import detect_fork
 from anchor.conventions import instance_states, instances
-from anchor.conventions.instance_states import FAILING, HEALTHY, StateRecord
+from anchor.conventions.instance_states import FAILING, HEALTHY, STARTING_SECONDS, StateRecord
 from anchor.settings import MAX_MESSAGE_BYTES
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 TTL_SECONDS = instance_states.TTL_SECONDS
 CLOSED = "the registration was closed"
+_STOP_CODES = None, 0, 128 + signal.SIGINT, 128 + signal.SIGTERM
 
 
 class BaseRegistration:
@@ -60,7 +62,8 @@ class BaseRegistration:
         self._has_crashed = False
         starting = StateRecord(self.instance, FAILING, datetime.now(UTC), "not healthy yet")
         desired = self._healthy_state() if healthy else DesiredState(None, record=starting)
-        self._state = RegistrationState(self.key.encode(), on_error, desired)
+        starting_until = clock() + STARTING_SECONDS
+        self._state = RegistrationState(self.key.encode(), on_error, desired, starting_until)
 
     def __repr__(self) -> str:
         return f"<Registration of {self.instance.address} as {self.key!r}>"
@@ -99,15 +102,13 @@ class BaseRegistration:
         elif not healthy and not old.message:
             self._set_failing(reason)
 
-    def _set_failing(self, reason: object, output: str = "") -> None:
+    def _set_failing(self, reason: object, output: str = "", state: str = FAILING) -> None:
         """Remove the key, or update why it is absent. ``output`` goes only into the record."""
         old, message = self._state.desired, _message(reason, "the instance is unhealthy")
         if old.record is None:  # It is closed.
             return
         since = old.record.since if old.value is None else datetime.now(UTC)
-        record = StateRecord(
-            self.instance, FAILING, since, output or message, old.record.was_healthy
-        )
+        record = StateRecord(self.instance, state, since, output or message, old.record.was_healthy)
         # If the first verdict is bad, a predecessor's key must not outlive it.
         is_first = not old.message or (old.is_forced and old is not self._state.applied)
         desired = DesiredState(
@@ -166,9 +167,15 @@ class BaseRegistration:
     def _release(self, reason: object) -> None:
         self._started().release(self._state, _message(reason, CLOSED), is_crash=self._has_crashed)
 
-    def _note_exit(self, kind: type[BaseException] | None) -> None:
-        """Count an error as a crash, unlike an interrupt, a cancellation or ``sys.exit``."""
-        self._has_crashed = kind is not None and issubclass(kind, Exception)
+    def _note_exit(self, error: object) -> None:
+        """Count an error as a crash, unlike an interrupt or a cancellation.
+
+        Handlers of SIGTERM call ``sys.exit``, so that counts only if it reports a failed start.
+        """
+        record = self._state.desired.record
+        has_given_up = isinstance(error, SystemExit) and error.code not in _STOP_CODES
+        has_served = record is not None and record.was_healthy
+        self._has_crashed = isinstance(error, Exception) or (has_given_up and not has_served)
 
     async def _close(self, reason: object) -> None:
         manager = self._started()

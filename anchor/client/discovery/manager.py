@@ -129,10 +129,10 @@ class RegistrationManager:
         is_forced = is_pending and old.is_forced
         self.change(state, DesiredState(None, message, is_forced, is_last=True, record=record))
 
-    def release_all(self, message: str) -> None:
+    def release_all(self, message: str, *, is_crash: bool = False) -> None:
         """Remove all keys for good."""
         for state in list(self._states):
-            self.release(state, message)
+            self.release(state, message, is_crash=is_crash)
         self._has_changes = True  # A canceled round may have left work.
 
     def has_released(self, state: RegistrationState) -> bool:
@@ -356,6 +356,8 @@ class RegistrationManager:
             state.read_at = min(pending_at, now + REREAD_SECONDS)
         else:
             state.read_at = state.refresh_at if key and desired.record else math.inf
+        if plan.is_starting:
+            state.read_at = min(state.read_at, state.starting_until)
         state.held_key, state.maintenance, state.error = key, plan.maintenance, None
         state.tried = state.applied = desired
         if desired.is_last:

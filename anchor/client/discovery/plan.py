@@ -31,7 +31,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from anchor.client.http.responses import bytes_of
 from anchor.client.transactions import Key
 from anchor.conventions import instances
-from anchor.conventions.instance_states import ENDING, FORGET_SECONDS, parse_record, state_keys
+from anchor.conventions.instance_states import (
+    ENDING,
+    FAILING,
+    FORGET_SECONDS,
+    parse_record,
+    state_keys,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping
@@ -66,6 +72,7 @@ class RegistrationState:
     key: bytes
     on_error: Callable[[ClientError], object] | None
     desired: DesiredState
+    starting_until: float = -math.inf  # After this, a start that has not succeeded is a failure.
     tried: DesiredState | None = None  # the last desired state that was applied or refused
     applied: DesiredState | None = None
     session: str = ""  # of the last attempt to put a key
@@ -110,6 +117,7 @@ class Plan:
     writes: dict[bytes, bytes | None] = field(default_factory=dict)  # None deletes
     held_key: bytes = b""
     maintenance: StateRecord | None = None
+    is_starting: bool = False
 
     @property
     def keys(self) -> tuple[bytes, ...]:
@@ -134,7 +142,7 @@ class Plan:
         if self._is_resuming():
             state.resumed_at = datetime.now(UTC)
         desired = _not_before(desired, state.resumed_at)
-        record = self._encoded_record(desired.record)
+        record = self._encoded_record(desired.record, now)
         wanted = {state.key: None, names.standby: None, names.record: record}
         # Stale keys are put even if their value is right, to renew a TTL or to change the session.
         stale = {names.record} if desired.record and now >= state.refresh_at else set()
@@ -187,14 +195,18 @@ class Plan:
         is_ending = self._get(names.maintenance).value == ENDING  # It may have missed the start.
         return (has_ended or is_ending) and not has_key
 
-    def _encoded_record(self, record: StateRecord | None) -> bytes | None:
+    def _encoded_record(self, record: StateRecord | None, now: float) -> bytes | None:
         if record is None:
             return None
         key = self.state.key
         previous = parse_record(key, self._get(state_keys(key).record).value)
         if previous and previous.was_healthy:  # also before a crash and a restart
             record = replace(record, was_healthy=True)
-        return record.encode()
+        # A predecessor that has left a record did not stop in order, and a restart is no repair.
+        is_clean_start = previous is None or (previous.is_starting and bool(self.state.session))
+        is_unready = record.state == FAILING and not record.was_healthy
+        self.is_starting = is_clean_start and is_unready and now < self.state.starting_until
+        return replace(record, is_starting=self.is_starting).encode()
 
     def _get(self, key: bytes) -> StoredKey:
         return self.stored.get(key, StoredKey())

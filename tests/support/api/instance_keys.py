@@ -10,9 +10,11 @@ def keys_of(service, address, state, output=""):
     instance, now = instances.new_instance(service, address, {}), datetime.now(UTC)
     key = f"services/{service}/{instance.id}".encode()
     names, note = state_keys(key), StateRecord(instance, state, now, output).encode()
+    starting = StateRecord(instance, "failing", now, output, is_starting=True)
     keys = {names.record: StateRecord(instance, "healthy", now, was_healthy=True).encode()}
     keys |= {
         "healthy": {key: instances.encode(instance, now)},
+        "starting": {names.record: starting.encode(), names.standby: b""},
         "failing": {names.record: note, names.standby: b""},
         "maintenance": {names.maintenance: note, names.standby: b""},
         "lost": {},

@@ -151,11 +151,48 @@ def test_the_key_goes_when_the_command_exits_although_its_children_remain(web):
     assert process.wait(60) == 42
 
 
-def test_a_command_that_cannot_start_registers_nothing(web):
-    process, log = web.start(command=("no-such-program",))
+@pytest.mark.parametrize("options", [(), ("--check=true",)])
+def test_a_command_that_cannot_start_is_lost_and_never_listed(web, options):
+    process, log = web.start(*options, command=("no-such-program",))
     assert process.wait(60) == 1
     assert log.errors.endswith("cannot start no-such-program: No such file or directory\n")
-    assert web.key.encode() not in run("log", ANCHOR_ENDPOINTS=web.endpoint).stdout
+    assert not [*web.client.log(key=web.key)]
+    assert web.record().state == "lost"
+    assert web.record().output == "cannot start no-such-program: No such file or directory"
+
+
+@pytest.mark.parametrize("options", [(), ("--check=false",)])
+def test_a_command_that_exits_with_0_before_it_has_served_is_lost(web, options):
+    process, _ = web.start(*options, command=("echo", "usage"))
+    assert process.wait(60) == 0
+    assert web.record().state == "lost"
+    assert web.record().output.startswith("the command exited with 0 ")
+
+
+def test_a_command_that_exits_with_0_after_a_successful_check_has_stopped(web):
+    process, _ = web.start("--check=true", command=("head", "-n1"))
+    web.wait_for_key()
+    os.write(process.stdin.fileno(), b"\n")
+    assert process.wait(60) == 0
+    assert web.record() is None
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_a_stop_that_reaches_a_starting_server_first_is_no_crash(web, code):
+    script = (
+        "import sys; from anchor import __main__; from anchor.agent.discovery import agent\n"
+        "agent._LIKELY_STOP_SECONDS = agent._UNLIKELY_STOP_SECONDS = 3600\n"
+        "sys.exit(__main__.main())"
+    )
+    server = "sh", "-c", f"trap 'exit {code}' TERM; echo $$; while :; do sleep 0.05; done"
+    process, log = web.start("--ttl=1h", command=server, program=(sys.executable, "-c", script))
+    pid = int(next_line(process))
+    log.wait_for("registered")
+    os.kill(pid, signal.SIGTERM)
+    web.wait_for_removal(f"the command exited with {code}")
+    process.terminate()
+    assert process.wait(60) == code
+    assert web.record() is None
 
 
 def test_the_key_follows_a_check_command_that_leaks_nothing(web):
