@@ -59,6 +59,7 @@ def test_the_view_follows_the_instances_that_a_user_may_read(tabs, secure_cluste
     expect(column(page, "Services", 3).locator(".badge")).to_have_text(
         ["1 failing", "1 maintenance"]
     )
+    expect(page.get_by_text("1 of 1 with problems")).to_be_visible()
     page.get_by_role("link", name="web", exact=True).click()
     expect(page.get_by_role("link", name="All services")).to_be_visible()
     expect(column(page, "Instances", 3)).to_have_text(["failing", "maintenance"])

@@ -6,14 +6,14 @@ from contextlib import ExitStack
 import pytest
 
 from anchor.conventions.instance_states import FAILING, LOST, InstanceState
-from anchor.conventions.replacements import KeyEvent, count_replaced
+from anchor.conventions.replacements import KeyEvent, find_replaced
 from tests.support.agent.discovery_programs import new_address, running
 from tests.support.cli.processes import COMMAND
 from tests.support.cluster.processes import running_cluster
 from tests.support.diagnostics.fixing import failing, wait_for
 from tests.support.waiting import eventually
 
-KINDS = {"+": "put", "-": "delete", "!": "expire"}
+KINDS = {"+": "put", "-": "delete", "!": "expire", ".": "start"}
 CASES = {  # the lost instances, the events with their seconds, and the number of replaced ones
     "no successor": ("a", "+a0 +b5 !a30", 0),
     "killed right after a common start": ("a", "+a0 +b1 !a11", 0),
@@ -27,15 +27,22 @@ CASES = {  # the lost instances, the events with their seconds, and the number o
     "another moves": ("a", "!a0 +c50 -b55", 0),
     "another fails": ("a", "!a0 +b1 -f50", 1),
     "the service shrinks much later": ("a", "!a0 +b1 -c5000", 1),
+    "another that crashed first returns": ("a", "-b0 -a1 +b5000", 0),
+    "another that was restarting returns": ("a", "-b0 -a1 .b4 +b5", 0),
+    "a successor at an address that is long unused": ("a", "+a0 -b5 -a5000 +b5001 .b5001", 1),
+    "a successor at its predecessor's predecessor's address": ("a", "-b0 +a1 -a50 +b51", 1),
+    "it fails to start where another once ran": ("n", "-n0 +b1 .n2", 0),
+    "another that could not start is repaired": ("a", "-b0 .b1 -a5000 +b5001", 0),
+    "another restarts during its maintenance": ("a", "-b0 .b1 -a50 .b60 +b70", 0),
     "the loss is compacted": ("a", "+b0", 0),
 }
 
 
 def replaced(lost, history, ttl_seconds=10):
     states = dict.fromkeys(lost, LOST) | {"f": FAILING}
-    down = [InstanceState(k, None, v, None, ttl_seconds=ttl_seconds) for k, v in states.items()]
+    down = [InstanceState(k, None, v, None, "", k != "n", ttl_seconds) for k, v in states.items()]
     events = [KeyEvent(word[1], KINDS[word[0]], int(word[2:])) for word in history.split()]
-    return count_replaced(down, events)
+    return len(find_replaced(down, events))
 
 
 @pytest.mark.parametrize(("lost", "history", "expected"), CASES.values(), ids=CASES)

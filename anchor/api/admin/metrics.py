@@ -12,8 +12,8 @@ import time
 from typing import TYPE_CHECKING, Any, cast
 
 from anchor.api.admin.etcd_metrics import aliased_families, grpc_families
-from anchor.api.admin.service_counts import REPLACED, with_few_labels
-from anchor.conventions.instance_states import STATES
+from anchor.api.admin.service_counts import with_few_labels
+from anchor.conventions.instance_states import REPLACED, STATES
 from anchor.conventions.text import printable
 from anchor.diagnostics.applications import GAPS, gaps_of
 from anchor.event_loop.yielding import import_in_thread, yielding

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections import Counter, defaultdict
+from collections import Counter
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from itertools import islice
@@ -16,22 +16,18 @@ from anchor.conventions.instance_states import (
     HEALTHY,
     LOST,
     PROBLEMS,
+    REPLACED,
     instance_key,
     state_keys,
     verdict_of,
 )
-from anchor.conventions.replacements import KeyEvent, count_replaced
+from anchor.conventions.replacements import KeyEvent, find_replaced
 from anchor.diagnostics.record_index import changed_keys, keys_within
 from anchor.event_loop.yielding import yielding
-from anchor.fsm.encoding.records import decode_value
-from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
-from anchor.node.reads.history import HistoryRequest
-from anchor.security.permissions import contains_key, intersect_ranges, merge_ranges, prefix_range
+from anchor.security.permissions import contains_key, intersect_ranges, merge_ranges
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from anchor.conventions.instance_states import InstanceState
     from anchor.fsm import KeyRange
     from anchor.node.store import Store
@@ -39,10 +35,7 @@ if TYPE_CHECKING:
 MAX_INSTANCES = 50_000
 MAX_SERVICES = 100  # that the metrics name
 OTHERS = "(others)"  # No service can have this name.
-REPLACED = "replaced"  # Such instances are not counted as lost.
 _MAX_CHANGED_SERVICES = 100  # Beyond that, all are read again.
-_HISTORY_PAGES, _PAGE_CHANGES = 20, 250
-_TIMEOUT_SECONDS = 2.0
 _PREFIX = instances.PREFIX.encode()
 _RANGES = key_ranges(_PREFIX)
 
@@ -105,7 +98,7 @@ class _Service:
                 if all(contains_key(readable, key) for key in (each.key, *state_keys(each.key)))
             ]
             events = [each for each in self.events if contains_key(readable, each.key)]
-            replaced = count_replaced(down, events)
+            replaced = len(find_replaced(down, events))
             counts = Counter(each.state for each in down)
             healthy = len(keys_within(self.healthy, readable))
             counts.update({HEALTHY: healthy, LOST: -replaced, REPLACED: replaced})
@@ -158,35 +151,12 @@ def _count(reader: StateReader) -> dict[str, _Service]:
         else:  # The metadata may be large.
             service.down.append(replace(each, instance=replace(each.instance, meta={})))
     reader.context.close()  # Reading the history may need its scan slot.
-    with_losses = (
-        name
+    with_losses = {
+        b"%b%b/" % (_PREFIX, name.encode()): service
         for name, service in yielding(services.items())
         if any(each.state == LOST for each in service.down)
-    )
-    for name, events in _recent_events(reader, with_losses).items():
-        services[name].events = events
+    }
+    for directory, events in reader.recent_events(with_losses).items():
+        if directory in with_losses:  # Deeper keys belong to another root.
+            with_losses[directory].events = events
     return services
-
-
-def _recent_events(reader: StateReader, services: Iterable[str]) -> dict[str, list[KeyEvent]]:
-    """Return when the services' last instances came and went, oldest first."""
-    names = {b"%b%b/" % (_PREFIX, name.encode()): name for name in services}
-    ranges = merge_ranges(map(prefix_range, yielding(names)))
-    if not ranges:
-        return {}
-    request = HistoryRequest(ranges, limit=_PAGE_CHANGES, with_values=True, descending=True)
-    events: dict[str, list[KeyEvent]] = defaultdict(list)
-    for _ in range(_HISTORY_PAGES):
-        page = reader.reads.history_changes(request, Consistency.STALE, _TIMEOUT_SECONDS)
-        for each in page.items:
-            is_update = each.record and decode_value(each.record).version > 1
-            if is_update or each.revision > reader.revision:
-                continue
-            name = names.get(each.key.rpartition(b"/")[0] + b"/")
-            if name and each.stamp.time_ms:
-                events[name].append(KeyEvent(each.key, each.kind, each.stamp.time_ms / 1000))
-        if page.cursor is None:
-            break
-        request = request._replace(cursor=page.cursor)
-        reader.context.yielder.maybe_yield()
-    return {name: found[::-1] for name, found in events.items()}

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
-from anchor.conventions.instance_states import FAILING, HEALTHY, LOST
+from anchor.conventions.instance_states import (
+    FAILING,
+    HEALTHY,
+    LOST,
+    PROBLEMS,
+    VERDICTS,
+    verdict_of,
+)
 from anchor.diagnostics.checks.coverage import unchecked_keys
 from anchor.diagnostics.deployments import client_command
 from anchor.diagnostics.findings import Finding, Fix, Result, passed
@@ -18,10 +26,13 @@ def check_services(cluster: Cluster) -> list[Finding]:
     search = cluster.local["services"]
     findings = []
     for name, counts in search.get("counts", {}).items():
-        if down := [f"{counts[state]} {state}" for state in (FAILING, LOST) if counts.get(state)]:
+        if verdict_of(counts) in PROBLEMS:
+            down = [f"{counts[state]} {state}" for state in (FAILING, LOST) if counts.get(state)]
             numbers = ", ".join([*down, f"{counts.get(HEALTHY, 0)} {HEALTHY}"])
             message = f"the service '{name}' has instances that are down: {numbers}"
             fix = Fix("See which instances, and why", client_command(cluster, "services"))
             findings.append(Finding(Result.WARN, message, fix=fix))
     findings += unchecked_keys(cluster, "services", "services")
-    return findings or passed("found no failing instance, and no lost one without a replacement")
+    verdicts = Counter(map(verdict_of, search.get("counts", {}).values()))
+    found = ", ".join(f"{each}: {verdicts[each]}" for each in VERDICTS if each in verdicts)
+    return findings or passed(f"no service has a problem ({found or 'none is registered'})")

@@ -9,13 +9,16 @@ from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.agent.delivery.rollout.survey import Survey, find_rollouts, if_available
+from anchor.agent.discovery.replaced import mark_replaced
 from anchor.client import Refused, internal
 from anchor.client.partial_listing import readable_values
 from anchor.conventions import instances, rollouts
 from anchor.conventions.instance_states import (
     DOWN,
+    FAILING,
     HEALTHY,
-    MAINTENANCE,
+    LOST,
+    REPLACED,
     state_prefix,
     states_of,
     verdict_of,
@@ -83,7 +86,7 @@ def read_overview(client: Client) -> Overview:
     keys, revision = read(root)
     if revision is not None:  # Without its own key, every instance would look lost.
         keys |= read(state_prefix(root), revision)[0]
-    rows = [*service_rows(states_of(keys, root))]
+    rows = [*service_rows(mark_replaced(client, root, CONSISTENCY, states_of(keys, root)))]
     rows += (_read_rollout(client, name) for name in find_rollouts(read(rollouts.USUAL_PREFIX)[0]))
     return Overview(_problems_first(rows), tuple(restricted))
 
@@ -100,11 +103,13 @@ def _first_problem(members: Sequence[Row]) -> str:
 
 
 def service_rows(found: Iterable[InstanceState]) -> Iterator[Row]:
-    """Yield one row for each service of these instances."""
-    severities = {HEALTHY: Severity.NONE, MAINTENANCE: Severity.WARNING}
+    """Yield one row for each service of these instances, without those that were replaced."""
+    severities = {HEALTHY: Severity.NONE, FAILING: Severity.FAILURE, LOST: Severity.FAILURE}
     services = defaultdict(list)
     for each in found:
-        address, severity = each.instance.address, severities.get(each.state, Severity.FAILURE)
+        if each.state == REPLACED:
+            continue
+        address, severity = each.instance.address, severities.get(each.state, Severity.WARNING)
         row = Row(each.key, "instance", address, each.state, severity, each.output, each.since)
         services[each.instance.service].append(row)
     for name, rows in services.items():

@@ -1,6 +1,9 @@
 """The states of registered instances, and the commands that show and change them."""
 
 import json
+import subprocess
+import sys
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
@@ -8,12 +11,12 @@ import pytest
 
 from anchor.agent.discovery import maintenance
 from anchor.client import ConfigTimeout, internal
-from anchor.client.discovery import manager, plan
+from anchor.client.discovery import handles, manager, plan
 from anchor.client.http.connections import Request
 from anchor.conventions.instance_states import StateRecord, parse_record, state_keys
 from anchor.conventions.instances import format_time, new_instance
 from tests.support.cli.in_process import anchor, app, client, endpoint
-from tests.support.cli.processes import run
+from tests.support.cli.processes import environment, run
 from tests.support.waiting import READY_SECONDS, eventually
 
 __all__ = ["anchor", "app", "client", "endpoint"]
@@ -57,7 +60,7 @@ def web(anchor, client, app, monkeypatch):
 
 def test_a_failing_instance_is_shown_but_not_to_scripts(web, client):
     with web.register(healthy=False) as one:
-        web.wait_for("failing", "not healthy yet")
+        web.wait_for("starting", "not healthy yet")
         assert not parse_record(web.key, client.get(web.record)).was_healthy
         one.set_healthy(True)
         web.wait_for("healthy")
@@ -69,6 +72,41 @@ def test_a_failing_instance_is_shown_but_not_to_scripts(web, client):
         assert (result.out, "failing: 1" in result.err) == ("", True)
         assert "still running" in web.services(ADDRESS, "--forget").err
     assert web.states() == []
+
+
+def test_a_start_that_takes_too_long_becomes_a_failure_without_a_call(web, monkeypatch):
+    monkeypatch.setattr(handles, "STARTING_SECONDS", 0.5)
+    with web.register(healthy=False):
+        web.wait_for("failing", "not healthy yet")
+
+
+def test_the_start_after_a_crash_is_a_failure_until_it_succeeds(web):
+    with suppress(KeyError), web.register(healthy=False):
+        raise KeyError
+    with web.register(healthy=False) as one:
+        web.wait_for("failing", "not healthy yet")
+        one.set_healthy(True)
+        web.wait_for("healthy")
+
+
+@pytest.mark.parametrize(
+    ("healthy", "code", "states"),
+    [(False, 2, ["lost"]), (False, "no config", ["lost"]), (False, 0, []), (True, 1, [])],
+)
+def test_sys_exit_is_a_crash_only_if_it_reports_a_failed_start(web, healthy, code, states):
+    with suppress(SystemExit), web.register(healthy=healthy):
+        sys.exit(code)
+    assert [state for state, _ in web.states()] == states
+
+
+@pytest.mark.parametrize(("ending", "states"), [("1 / 0", ["lost"]), ("pass", [])])
+def test_an_uncaught_exception_is_a_crash_without_a_with_block(web, endpoint, ending, states):
+    program = (
+        f"from anchor.client import Client; client = Client({endpoint!r})\n"
+        f"client.register('web', {ADDRESS!r}, prefix={web.root!r}).wait_registered(60); {ending}"
+    )
+    subprocess.run([sys.executable, "-c", program], env=environment(), check=False, timeout=120)
+    assert [state for state, _ in web.states()] == states
 
 
 def test_maintenance_outlasts_a_restart_and_changes_of_health(web, client):
@@ -109,6 +147,15 @@ def test_a_crashed_instance_is_lost_until_it_is_forgotten_for_good(web, anchor, 
     assert web.states() == []
 
 
+def test_a_replaced_instance_is_no_problem_in_the_list(web, client):
+    with suppress(KeyError), web.register():
+        raise KeyError
+    assert "the service web is down" in web.services("--all").err
+    with client.register("web", "10.0.0.8:80", prefix=web.root):
+        assert [state for state, _ in web.states()] == ["replaced", "healthy"]
+        assert web.services("--all").err == ""
+
+
 def test_the_history_tells_since_when_an_instance_is_lost(web, client):
     with web.register():
         record = client.get(web.record)
@@ -119,6 +166,7 @@ def test_the_history_tells_since_when_an_instance_is_lost(web, client):
 
 @pytest.mark.parametrize("healthy", [True, False])
 def test_the_state_after_a_maintenance_begins_at_its_end(web, client, monkeypatch, healthy):
+    monkeypatch.setattr(handles, "STARTING_SECONDS", 0)
     monkeypatch.setattr(maintenance, "ENDING_SECONDS", 3600)
     state = ("healthy",) if healthy else ("failing", "not healthy yet")
     with web.register(healthy=healthy):
@@ -149,7 +197,7 @@ def test_a_failing_instance_that_is_lost_shows_neither_the_old_time_nor_the_old_
     assert (lost["state"], lost["output"]) == ("lost", "")
     assert lost["since"] == format_time([*client.log(key=standby)][-1].time)
     request = Request("GET", f"/services/states?prefix={web.root}")
-    assert json.loads(internal.call(client, request).body) == [lost]
+    assert json.loads(internal.call(client, request).body) == [lost | {"verdict": "down"}]
 
 
 def test_the_record_is_refreshed_without_the_instances_key(web, client, monkeypatch):

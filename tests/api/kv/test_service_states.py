@@ -7,7 +7,7 @@ from gevent.event import Event
 
 from anchor.api.admin import key_searches, service_counts
 from anchor.conventions.instance_states import STATES
-from anchor.fsm import encode_put
+from anchor.fsm import encode_delete, encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, prefix_range
 from tests.support.api.instance_keys import keys_of
@@ -46,6 +46,26 @@ def test_each_instance_has_one_state_whatever_lies_between_its_keys(app):
     assert len(app.request("admin", "GET", "/services").json) == 1
 
 
+def test_the_list_and_the_metrics_agree_on_replacements_and_verdicts(app):
+    for service, state in (("web", "healthy"), ("db", "maintenance"), ("api", "starting")):
+        put(app, service, "a:1", state)
+    put(app, "web", "b:1", "healthy")
+    for key in (b"services/web/a-1", b"services/web/b-1"):
+        app.store.commit(encode_delete(key))
+
+    def verdicts():
+        assert listed(app) == counted(app)
+        found = app.request("admin", "GET", "/services/states").json
+        return {each["service"]: each["verdict"] for each in found}
+
+    assert verdicts() == {"web": "down", "db": "maintenance", "api": "starting"}
+    put(app, "web", "a:1", "healthy")
+    assert verdicts()["web"] == "degraded"
+    put(app, "web", "c:1", "healthy")
+    assert verdicts()["web"] == "healthy"
+    assert ("web", "replaced") in listed(app)
+
+
 @pytest.mark.costly
 @pytest.mark.parametrize(
     ("prefixes", "states"),
@@ -68,7 +88,7 @@ def test_unreadable_keys_reveal_no_name_and_cause_no_wrong_state(app, prefixes, 
 
 @pytest.mark.costly
 def test_a_long_list_has_each_instance_once(app):
-    expected = sorted((f"s{n}", STATES[n % 5 % 4]) for n in range(600))
+    expected = sorted((f"s{n}", STATES[n % 6 % 5]) for n in range(600))
     keys = (item for name, state in expected for item in keys_of(name, "a:1", state).items())
     app.store.commit(*(encode_put(key.encode(), value.encode()) for key, value in keys))
     assert listed(app) == expected

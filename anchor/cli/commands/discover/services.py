@@ -6,12 +6,13 @@ import contextlib
 import os
 import shlex
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from datetime import UTC, datetime
 from functools import cache
 from typing import TYPE_CHECKING
 
 from anchor.agent.discovery.maintenance import InstanceControl, StateError
+from anchor.agent.discovery.replaced import mark_replaced
 from anchor.cli.options.options import OWN, Option, switch
 from anchor.cli.parse.subcommands import Subcommand
 from anchor.cli.remote.history import note_restriction
@@ -23,10 +24,12 @@ from anchor.conventions import instances
 from anchor.conventions.instance_states import (
     HEALTHY,
     LOST,
+    PROBLEMS,
     InstanceState,
     instance_key,
     state_prefix,
     states_of,
+    verdict_of,
 )
 from anchor.conventions.text import printable
 from anchor.conventions.units import format_short_duration
@@ -74,8 +77,10 @@ def run(client: Client, plan: RunSubcommand) -> int:
         if any(each.state == LOST and not each.since for each in found):
             left_at = _removal_times(client, plan, raw_prefix)
             found = states_of(keys, raw_root, left_at | _removal_times(client, plan, states))
-        _print_all(plan, found)
+        _print_all(plan, mark_replaced(client, raw_prefix, plan.consistency, found))
     else:
+        if not plan.as_json:
+            found = mark_replaced(client, raw_prefix, plan.consistency, found)
         _print_healthy(plan, found)
     return OK
 
@@ -128,6 +133,12 @@ def _print_all(plan: RunSubcommand, found: list[InstanceState]) -> None:
     else:
         headings = "SERVICE", "ADDRESS", "STATE", "FOR", "METADATA", "REASON"
         write(os.fsencode(table(headings, [*map(_state_row, found)])))
+        counts: dict[str, Counter[str]] = defaultdict(Counter)
+        for each in found:
+            counts[each.instance.service][each.state] += 1
+        for name, states in counts.items():
+            if (verdict := verdict_of(states)) in PROBLEMS:
+                print_note(f"the service {name} is {verdict}")
 
 
 def _print_healthy(plan: RunSubcommand, found: list[InstanceState]) -> None:

@@ -8,9 +8,13 @@ import { formatCount, plural } from "../../lib/format.js";
 
 const MAX_SERVICES = 200; // that are shown; the filter finds the others
 const SEVERITIES = ["bad", "warn", "info", "good"];
+const VERDICT_TONES = { down: "bad", degraded: "warn", healthy: "good" };
 
 /** The tone of each state, problems first. */
-export const TONES = { failing: "bad", lost: "warn", maintenance: "info", healthy: "good" };
+export const TONES = {
+  failing: "bad", lost: "warn", starting: "info", maintenance: "info", healthy: "good",
+  replaced: "neutral",
+};
 export const STATES = Object.keys(TONES);
 
 /** Return the services that have one of the `matching` instances. The counts include all. */
@@ -27,9 +31,10 @@ export function servicesCard(instances, matching, linkTo) {
     { label: "Total", numeric: true, cell: ({ total }) => plural(total, "instance") },
   ];
   const rows = services.slice(0, MAX_SERVICES);
-  const down = services.filter(({ failing, lost }) => failing || lost).length;
+  const down = services.filter((each) => ["bad", "warn"].includes(toneOf(each))).length;
   const rest = rows.length < services.length ? "; filter to see more" : "";
-  const subtitle = `${formatCount(down)} of ${formatCount(services.length)} with problems${rest}`;
+  const problems = `${formatCount(down)} of ${formatCount(services.length)} with problems${rest}`;
+  const subtitle = services.every(({ verdict }) => verdict) && problems; // 0.12.0 sends none
   const empty = emptyState({ icon: "search", title: "No matching services" });
   const list = table({ label: "Services", columns, rows, key: ({ name }) => name, empty });
   return card({ key: "services", title: "Overview", subtitle, flush: true }, list);
@@ -37,8 +42,8 @@ export function servicesCard(instances, matching, linkTo) {
 
 function summarize(instances) {
   const services = new Map();
-  for (const { service: name, state } of instances) {
-    const counts = services.get(name) ?? { name, total: 0 };
+  for (const { service: name, state, verdict } of instances) {
+    const counts = services.get(name) ?? { name, verdict, total: 0 };
     counts[state] = (counts[state] ?? 0) + 1;
     counts.total++;
     services.set(name, counts);
@@ -47,9 +52,8 @@ function summarize(instances) {
   return [...services.values()].sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
 }
 
-function toneOf({ healthy, failing, lost, maintenance }) {
-  if (failing || lost) return healthy ? "warn" : "bad";
-  return maintenance ? "info" : "good";
+function toneOf({ verdict }) {
+  return VERDICT_TONES[verdict] ?? "info";
 }
 
 function presentStates(counts) {
