@@ -8,7 +8,7 @@ In the foreground of a terminal, Ctrl-C reaches the command directly, and leaves
 The key is removed as soon as the command exits. After a stop signal, the agent waits 2 s for the
 removal, and then drains anyway. If the removal succeeds during the drain, the drain starts again.
 
-A command that cannot start, or that exits by itself before it has served, leaves a lost instance
+A command that cannot start, or that exits unprompted before it has served, leaves a lost instance
 whatever its exit code. It has served once a check has passed. Without a check, only its survival
 of ``STARTING_SECONDS`` shows that.
 """

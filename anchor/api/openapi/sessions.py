@@ -25,7 +25,7 @@ from anchor.api.openapi.common import (
 )
 from anchor.api.sessions import DEFAULT_TTL_SECONDS, MAX_TTL_SECONDS
 from anchor.conventions import jobs
-from anchor.conventions.instance_states import STATES
+from anchor.conventions.instance_states import REPLACED, STATES, VERDICTS
 
 _ID = "0000000000500000c5a1d0e79b3f2a41"
 _SESSION = parameter("path", "session", common.session_id("The session's id."), _ID)
@@ -61,7 +61,13 @@ _INSTANCE_STATE = record(
         "port": count(),
         "address": text(),
         "meta": record({}, additionalProperties=text()),
-        "state": common.choice("A lost instance no longer reports to the cluster.", *STATES),
+        "state": common.choice(
+            "A lost instance no longer reports to the cluster. Once its service has as many "
+            "instances as before, it is replaced.",
+            *STATES,
+            REPLACED,
+        ),
+        "verdict": common.choice("The verdict on the instance's service.", *VERDICTS),
         "since": nullable(common.timestamp("When the state began, if that is known.")),
         "output": text("The start of the check's output, or the reason for the maintenance."),
     }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import TYPE_CHECKING
 
 from anchor.conventions.instance_states import (
@@ -33,6 +32,6 @@ def check_services(cluster: Cluster) -> list[Finding]:
             fix = Fix("See which instances, and why", client_command(cluster, "services"))
             findings.append(Finding(Result.WARN, message, fix=fix))
     findings += unchecked_keys(cluster, "services", "services")
-    verdicts = Counter(map(verdict_of, search.get("counts", {}).values()))
+    verdicts = search.get("verdicts", {})  # 0.12.0 does not report them.
     found = ", ".join(f"{each}: {verdicts[each]}" for each in VERDICTS if each in verdicts)
-    return findings or passed(f"no service has a problem ({found or 'none is registered'})")
+    return findings or passed("found no service with a problem" + (found and f" ({found})"))

@@ -132,7 +132,7 @@ def _outcome_of(response):
 
 
 class Registration(handles.BaseRegistration):
-    """Runs a round only when it is told to."""
+    """Runs a round only in ``run_round``."""
 
     def __init__(self, store, address):
         super().__init__("web", address, None, TTL_SECONDS, ROOT.decode(), False, ignore)

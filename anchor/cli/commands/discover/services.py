@@ -198,10 +198,11 @@ def _check_usage(line: CommandLine) -> Iterator[str]:
 SUBCOMMANDS = {
     "services": Subcommand(
         run, (0, 2),
-        "On a terminal, or with --all, shows each instance as healthy, failing, lost or in "
-        "maintenance, for how long, and why. Otherwise, and with --json, it lists only healthy "
-        "instances. A lost instance has crashed or cannot reach the cluster, and is forgotten "
-        "after 18 to 24 hours. Maintenance lasts until --resume, also across restarts. "
+        "On a terminal, or with --all, shows each instance as healthy, starting, failing, lost, "
+        "replaced or in maintenance, for how long, and why. Otherwise, and with --json, it lists "
+        "only healthy instances. A lost instance has crashed, could not start or cannot reach the "
+        "cluster, and is forgotten after 18 to 24 hours. "
+        "Maintenance lasts until --resume, also across restarts. "
         "A malformed value is skipped with a warning.",
         examples=(
             "anchor.pyz services",
