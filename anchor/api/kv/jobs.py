@@ -112,7 +112,8 @@ def _decide(key: bytes, record: Record, revision: int, now: float) -> _Verdict:
     problem = None
     if text := job.problem:
         problem = {"name": os.fsdecode(job.name), "state": job.state, "problem": text}
-    is_ok = job.state == OK or (job.state == RUNNING and job.record.progress.last is not None)
+    has_succeeded = job.record.progress.last is not None and not job.record.progress.misses
+    is_ok = job.state == OK or (job.state == RUNNING and has_succeeded)
     return _Verdict(is_ok, problem, job.stable_ms / 1000)
 
 

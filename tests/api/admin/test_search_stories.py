@@ -16,7 +16,7 @@ from gevent.event import Event
 
 from anchor.api.admin import diagnosis, key_searches, service_counts
 from anchor.api.kv import jobs
-from anchor.conventions.jobs import Outcome, Progress, Record
+from anchor.conventions.jobs import Miss, Outcome, Progress, Record, Run
 from anchor.conventions.rollouts import Attempt, Status, digest_of, encode
 from anchor.diagnostics import failed_rollouts, local_rollouts, record_index
 from anchor.fsm import encode_delete, encode_put
@@ -291,6 +291,20 @@ def test_an_update_that_began_before_a_failure_does_not_call_the_job_ok(app, mon
     gevent.spawn(may_finish.set)  # It runs once the next poll waits.
     assert poll(app)[JOBS].line == ("fail", "1 job failed")
     first.get()
+
+
+def test_a_running_job_is_ok_only_if_its_previous_run_has_succeeded(app):
+    now_ms = 1000 * START
+    success, miss = Outcome("web1", 0, 1, 0), Miss(2, 3, "the run was skipped")
+    running = Progress(running=(Run("a process", "web1", now_ms, now_ms),))
+    for progress, expected in (
+        (running, "0 of 1 job ok"),
+        (running._replace(last=success), "1 job ok"),
+        (running._replace(last=success, misses=(miss,)), "0 of 1 job ok"),
+    ):
+        record = Record(now_ms, "a process", "@every 1h", ((now_ms, now_ms),), progress)
+        write(app, {"jobs/a1.ticks": record.encode()})
+        assert poll(app)[JOBS].line[1] == expected
 
 
 def items(count, state=OK, start="n"):
