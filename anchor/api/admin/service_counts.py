@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from anchor.node.store import Store
 
 MAX_INSTANCES = 50_000
-MAX_SERVICES = 100  # that the metrics name
+MAX_SERVICES = 100  # without a problem that the metrics name
 OTHERS = "(others)"  # No service can have this name.
 _MAX_CHANGED_SERVICES = 100  # Beyond that, all are read again.
 _PREFIX = instances.PREFIX.encode()
@@ -107,8 +107,8 @@ class _Service:
 
 
 def with_few_labels(counts: Counts) -> Counts:
-    """Sum the services beyond ``MAX_SERVICES`` as ``OTHERS``. Those with problems come first."""
-    well = sorted(yielding(counts), key=lambda name: verdict_of(counts[name]) not in PROBLEMS)
+    """Sum the services without a problem as ``OTHERS``, apart from the first ``MAX_SERVICES``."""
+    well = (name for name in yielding(counts) if verdict_of(counts[name]) not in PROBLEMS)
     named, others = dict(counts), Counter[str]()
     for name in islice(well, MAX_SERVICES, None):
         others.update(named.pop(name))

@@ -233,8 +233,9 @@ SECTIONS: dict[str, tuple[Metric, ...]] = {
     "Services": (
         _gauge(
             "service_instances",
-            "Instances that the caller may read. 100 services are named, problems first; the "
-            "rest are (others). A lost instance that has a replacement is counted as replaced.",
+            "Instances that the caller may read. Each service with a problem is named, and 100 "
+            "more; the rest are (others). A lost instance that has a replacement is counted as "
+            "replaced.",
             "service",
             "state",
         ),

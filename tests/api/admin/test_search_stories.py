@@ -143,6 +143,7 @@ class Story:
         self.limits = {topic: self.rng.choice([4, 1000, 1000]) for topic in TOPICS}
         for topic, limit in self.limits.items():
             monkeypatch.setattr(*LIMITS[topic], limit)
+        monkeypatch.setattr(service_counts, "MAX_SERVICES", 1)
         monkeypatch.setattr(diagnosis, "_MAX_PROBLEMS", 2)
         monkeypatch.setattr(record_index, "_PAGE_CHANGES", 7)
         monkeypatch.setattr(record_index, "MAX_CHANGES", 30)
@@ -320,10 +321,10 @@ def work_of_poll(app, user="admin"):
 
 @pytest.mark.costly
 def test_the_metrics_name_every_problem_and_doctor_counts_them(app):
-    write(app, items(100, BAD))
+    write(app, items(120, BAD))
     for shown in poll(app).values():
-        assert (len(shown.problems), shown.gaps, len(shown.warnings)) == (100, set(), 21)
-        assert shown.warnings[-1].endswith("have 80 more problems")
+        assert (len(shown.problems), shown.gaps, len(shown.warnings)) == (120, set(), 21)
+        assert shown.warnings[-1].endswith("have 100 more problems")
 
 
 @pytest.mark.extended

@@ -95,11 +95,12 @@ def test_a_long_list_has_each_instance_once(app):
     assert len(counted(app)) == len(expected)
 
 
-def test_services_with_problems_get_the_limited_labels(app, monkeypatch):
+def test_only_services_without_a_problem_share_a_label(app, monkeypatch):
     monkeypatch.setattr(service_counts, "MAX_SERVICES", 1)
-    for service, state in (("a", "healthy"), ("b", "lost"), ("c", "lost")):
+    named = [("a", "healthy"), ("c", "lost"), ("d", "lost")]
+    for service, state in (*named, ("b", "healthy")):
         put(app, service, "a:1", state)
-    assert counted(app) == [("(others)", "healthy"), ("(others)", "lost"), ("b", "lost")]
+    assert counted(app) == [("(others)", "healthy"), *named]
 
 
 def test_a_scrape_counts_only_after_a_change_and_does_not_wait_for_a_slow_count(app, monkeypatch):
