@@ -128,6 +128,7 @@ class DashboardClient(Client):
     def jobs(self, prefix: bytes) -> JobPage:
         """Read the first readable jobs. A missing permission causes no denial."""
         found: list[object] = []
+        jobs = JobPage()
         after: bytes | None = None
         for _ in range(_MAX_JOB_PAGES):
             request = page_request("/jobs", "stale", prefix=prefix, after=after, readable=b"true")
