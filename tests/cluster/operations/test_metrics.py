@@ -42,6 +42,7 @@ NOT_EXERCISED = {
     "anchor_job_problem",  # tests/api/kv/test_jobs.py
     "anchor_rollout_failed",  # tests/api/admin/test_key_searches.py
     "anchor_rollout_paused",  # the same
+    "anchor_search_incomplete",  # tests/api/admin/test_search_stories.py
     "anchor_server_dead_members_removed",
     "anchor_server_id",
     "anchor_server_is_learner",
