@@ -168,7 +168,7 @@ def test_locks(page, shell, admin):
     for name in "cleanup.sh", "report.sh":
         shell.script(name, 'echo "ran since [$ANCHOR_TICK_PREVIOUS]"')
     with shell.running(page.program("client.ticks")) as output:  # it makes up a missed run at once
-        wait_for("since 20", output)
+        wait_for("cleaning up for 20", output)
     with page.running("cron jobs/cleanup", {"*/5 * * * *": "@every 1s"}) as output:
         wait_for("ran since [20", output)
         assert "jobs/cleanup" in shell.run("./anchor.pyz jobs")
