@@ -17,6 +17,7 @@ from tests.support.waiting import eventually
 
 EXPECTED = {"tls", "backups"}  # the warnings of a healthy cluster without either
 VARIABLES = {
+    "BACKUP_RECIPIENT": "age1lgcpjzde4xw3ywqkpy2uqy8tcg6rkexjcwte0nvnaupgy94c5v5slyqjnv",
     "BACKUP_THEN": "true", "BACKUP_TO": "/backups", "CA": "ca.crt", "CHART": "chart", "DIR": "/d",
     "ENDPOINTS": "localhost:1", "NEW_HOST": "host9", "RELEASE": "anchor", "VOLUME": "/volume",
     "WITNESS": "/nas/other", "NAME": "monitoring",
