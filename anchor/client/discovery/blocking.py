@@ -140,11 +140,18 @@ def close_registrations(
 
 @atexit.register
 def _close_at_exit() -> None:
-    error = getattr(sys, "last_value", None)  # an uncaught one, which only a prompt survives
-    if isinstance(error, Exception) and not hasattr(sys, "ps1"):
+    error = getattr(sys, "last_exc", None)
+    if isinstance(error, Exception) and _has_ended_program(error):
         close_registrations(None, exit_reason(type(error)), is_crash=True)
     else:
         close_registrations(None, "the process exited")
+
+
+def _has_ended_program(error: Exception) -> bool:
+    """A prompt, pytest and servers such as uWSGI also record the errors that they survive."""
+    if error.__traceback__ is None or hasattr(sys, "ps1"):
+        return False
+    return error.__traceback__.tb_frame.f_globals.get("__name__") in {"__main__", "runpy"}
 
 
 call_after_fork(_managers.clear)

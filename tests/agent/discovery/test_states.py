@@ -99,7 +99,14 @@ def test_sys_exit_is_a_crash_only_if_it_reports_a_failed_start(web, healthy, cod
     assert [state for state, _ in web.states()] == states
 
 
-@pytest.mark.parametrize(("ending", "states"), [("1 / 0", ["lost"]), ("pass", [])])
+@pytest.mark.parametrize(
+    ("ending", "states"),
+    [
+        ("1 / 0", ["lost"]),
+        ("pass", []),
+        ("import code; code.InteractiveInterpreter().runsource('1 / 0')", []),
+    ],
+)
 def test_an_uncaught_exception_is_a_crash_without_a_with_block(web, endpoint, ending, states):
     program = (
         f"from anchor.client import Client; client = Client({endpoint!r})\n"
