@@ -253,6 +253,12 @@ class Job(NamedTuple):
         return {"state": self.state, **claim, **record.progress.to_json(), **remarks}
 
     @property
+    def is_ok(self) -> bool:
+        """Whether its latest run has succeeded. The next one may be running."""
+        has_succeeded = self.record.progress.last is not None and not self.record.progress.misses
+        return self.state == OK or (self.state == RUNNING and has_succeeded)
+
+    @property
     def problem(self) -> str | None:
         """What is wrong, as a clause for an operator. It contains text from the record."""
         last, running, next_ms, *_ = progress = self.record.progress

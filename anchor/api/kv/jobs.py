@@ -16,8 +16,6 @@ from anchor.api.kv.collection import request_consistency
 from anchor.api.kv.listing import page_response, parse_limit
 from anchor.conventions.jobs import (
     KEY_SUFFIX,
-    OK,
-    RUNNING,
     USUAL_PREFIX,
     Job,
     Record,
@@ -112,9 +110,7 @@ def _decide(key: bytes, record: Record, revision: int, now: float) -> _Verdict:
     problem = None
     if text := job.problem:
         problem = {"name": os.fsdecode(job.name), "state": job.state, "problem": text}
-    has_succeeded = job.record.progress.last is not None and not job.record.progress.misses
-    is_ok = job.state == OK or (job.state == RUNNING and has_succeeded)
-    return _Verdict(is_ok, problem, job.stable_ms / 1000)
+    return _Verdict(job.is_ok, problem, job.stable_ms / 1000)
 
 
 def _is_job_key(key: bytes) -> bool:
