@@ -254,9 +254,12 @@ class Job(NamedTuple):
 
     @property
     def is_ok(self) -> bool:
-        """Whether its latest run has succeeded. The next one may be running."""
-        has_succeeded = self.record.progress.last is not None and not self.record.progress.misses
-        return self.state == OK or (self.state == RUNNING and has_succeeded)
+        """Whether its latest run has succeeded. The next one may be running, but not for ever."""
+        progress = self.record.progress
+        if self.state != RUNNING or progress.last is None or progress.misses:
+            return self.state == OK
+        seen_ms = max(run.seen_ms for run in progress.running)
+        return seen_ms <= progress.last.end_ms + 2 * (progress.max_wait_ms or 0)
 
     @property
     def problem(self) -> str | None:

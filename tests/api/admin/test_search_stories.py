@@ -296,8 +296,9 @@ def test_an_update_that_began_before_a_failure_does_not_call_the_job_ok(app, mon
 
 def test_a_running_job_is_ok_only_if_its_previous_run_has_succeeded(app):
     now_ms = 1000 * START
-    success, miss = Outcome("web1", 0, 1, 0), Miss(2, 3, "the run was skipped")
-    running = Progress(running=(Run("a process", "web1", now_ms, now_ms),))
+    success = Outcome("web1", now_ms - 9, now_ms - 8, 0)
+    miss = Miss(now_ms - 7, now_ms - 6, "the run was skipped")
+    running = Progress(running=(Run("a process", "web1", now_ms, now_ms),), max_wait_ms=3_900_000)
     for progress, expected in (
         (running, "0 of 1 job ok"),
         (running._replace(last=success), "1 job ok"),

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from anchor.client.ticks.schedule import Interval
-from anchor.conventions.jobs import Record
+from anchor.conventions.jobs import Outcome, Progress, Record, Run, job_of
 
 MINUTE_MS = 60_000
 NOW_MS = 1_800_000_000_000
@@ -36,3 +38,12 @@ def test_scattered_claims_in_the_future_never_block_the_present():
 def test_a_slow_clock_cannot_claim_a_time_before_the_latest_claim():
     record = Record().with_claim(NOW_MS, "correct", SCHEDULE, NOW_MS)
     assert record.blocked_until(NOW_MS - 60 * MINUTE_MS, NOW_MS) == NOW_MS
+
+
+@pytest.mark.parametrize(("hours", "is_ok"), [(1, True), (2, True), (3, False), (1000, False)])
+def test_a_run_that_hangs_stops_counting_as_ok(hours, is_ok):
+    hour_ms = 3_600_000
+    now_ms, run = hours * hour_ms, Run("p", "a", hour_ms, hours * hour_ms)
+    progress = Progress(Outcome("a", 0, 1000, 0), (run,), max_wait_ms=hour_ms + 300_000)
+    job = job_of(b"j", Record(hour_ms, "p", "@hourly", ((0, hour_ms),), progress), 1, now_ms)
+    assert (job.state, job.is_ok, job.problem) == ("running", is_ok, None)
