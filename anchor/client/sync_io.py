@@ -11,6 +11,7 @@ import http.client
 import io
 import math
 import ssl
+import sys
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Self
@@ -281,3 +282,15 @@ def close_abandoned_socket(error: BaseException, tls_class: type[socket.socket])
     while entry is not None and (entry := entry.tb_next) is not None:
         if isinstance(abandoned := entry.tb_frame.f_locals.get("self"), tls_class):
             abandoned.close()
+
+
+def uncaught_error() -> Exception | None:
+    """In an exit handler, return the exception that has ended the program, if any.
+
+    A prompt, pytest and servers such as uWSGI also record the errors that they survive.
+    """
+    error = getattr(sys, "last_exc", None)
+    if not isinstance(error, Exception) or error.__traceback__ is None or hasattr(sys, "ps1"):
+        return None
+    outermost = error.__traceback__.tb_frame
+    return error if outermost.f_globals.get("__name__") in {"__main__", "runpy"} else None

@@ -258,8 +258,8 @@ class Job(NamedTuple):
         progress = self.record.progress
         if self.state != RUNNING or progress.last is None or progress.misses:
             return self.state == OK
-        seen_ms = max(run.seen_ms for run in progress.running)
-        return seen_ms <= progress.last.end_ms + 2 * (progress.max_wait_ms or 0)
+        run, *others = progress.running  # The others may have crashed a moment ago.
+        return not others and run.seen_ms <= progress.last.end_ms + 2 * (progress.max_wait_ms or 0)
 
     @property
     def problem(self) -> str | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import _thread
 import atexit
 import contextlib
-import sys
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Literal, Self
@@ -16,7 +15,7 @@ from anchor.client.discovery.floor_view import BaseFloorService
 from anchor.client.discovery.handles import CLOSED, BaseRegistration, BaseService, exit_reason
 from anchor.client.discovery.manager import WAIT_SECONDS, RegistrationManager
 from anchor.client.http.fork_safety import call_after_fork, detect_fork, reset_after_fork
-from anchor.client.sync_io import Closing, run_sync
+from anchor.client.sync_io import Closing, run_sync, uncaught_error
 
 if TYPE_CHECKING:
     from anchor.client.config.snapshot import ConfigUpdate
@@ -140,18 +139,10 @@ def close_registrations(
 
 @atexit.register
 def _close_at_exit() -> None:
-    error = getattr(sys, "last_exc", None)
-    if isinstance(error, Exception) and _has_ended_program(error):
+    if error := uncaught_error():
         close_registrations(None, exit_reason(type(error)), is_crash=True)
     else:
         close_registrations(None, "the process exited")
-
-
-def _has_ended_program(error: Exception) -> bool:
-    """A prompt, pytest and servers such as uWSGI also record the errors that they survive."""
-    if error.__traceback__ is None or hasattr(sys, "ps1"):
-        return False
-    return error.__traceback__.tb_frame.f_globals.get("__name__") in {"__main__", "runpy"}
 
 
 call_after_fork(_managers.clear)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -47,3 +48,5 @@ def test_a_run_that_hangs_stops_counting_as_ok(hours, is_ok):
     progress = Progress(Outcome("a", 0, 1000, 0), (run,), max_wait_ms=hour_ms + 300_000)
     job = job_of(b"j", Record(hour_ms, "p", "@hourly", ((0, hour_ms),), progress), 1, now_ms)
     assert (job.state, job.is_ok, job.problem) == ("running", is_ok, None)
+    overlapping = replace(job.record, progress=progress._replace(running=(run, run)))
+    assert not job_of(b"j", overlapping, 1, now_ms).is_ok
