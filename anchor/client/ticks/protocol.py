@@ -161,6 +161,8 @@ class TickProtocol:
         self._claim: _Claim | None = None  # of the latest run
         self._end: End | None = None  # until it is written
         self._success_ms: int | None = None  # of the latest run
+        self._implied_ms: int | None = None  # the start of the last run that ``next`` has ended
+        self._delegates = False  # Another thread or process has reported that run as failed.
         self._has_seen_record = False
         self._is_outdated = False  # whether the record may misstate this process's run
         self._is_starting = True
@@ -177,7 +179,8 @@ class TickProtocol:
 
     async def next(self, pause: Callable[[float], Awaitable[None]]) -> Tick | None:
         """Wait for a time that this process wins; None once closed. Raises permanent errors."""
-        if self.is_loop and self.is_running:
+        if self._claim and self.is_loop and self.is_running and not self._delegates:
+            self._implied_ms = self._claim.run.start_ms
             await self.finish(0)
         delays = self._operations.delays(POLL_SECONDS, POLL_SECONDS)
         while not self.is_closed:
@@ -222,6 +225,7 @@ class TickProtocol:
         if self._claim:
             run = self._claim.run
             how = "was skipped by a held lock" if is_skipped else "was interrupted"
+            how += ", or left its loop without report(0)," if self.is_loop else ""
             miss = Miss(run.start_ms, self._reporter().now_ms, f"the run on {run.host} {how}")
             await self._record(End(self._claim.time_ms, miss, is_skipped))
 
@@ -264,6 +268,7 @@ class TickProtocol:
             return True
         reporter, key = self._reporter(), Key(self._key)
         run = self._claim.run if self._claim and self.is_running else None
+        end = self._unless_overruled(end, record)
         progress = reporter.with_schedule(record.progress, is_starting=self._is_starting)
         progress = reporter.with_run(progress, run, end)
         updated = replace(record, schedule=str(self._schedule), progress=progress)
@@ -274,6 +279,16 @@ class TickProtocol:
         is_unchanged = key.mod_revision == mod_revision
         result = await self._operations.txn([is_unchanged], [put], timeout=_REQUEST_SECONDS)
         return result.succeeded
+
+    def _unless_overruled(self, end: End | None, record: Record) -> End | None:
+        """Drop an implied success if the run's worker has reported a failure, and imply no more."""
+        last = record.progress.last
+        if not (last and last.error and last.start_ms == self._implied_ms):
+            return end
+        self._delegates = True
+        if self._claim and self._claim.run.start_ms == self._implied_ms:
+            self._success_ms = end = None
+        return end
 
     def _first_record(self, reading: _Reading) -> Record:
         reporter = self._reporter()
@@ -335,9 +350,10 @@ class TickProtocol:
         run = Run(reporter.owner, self._host.name(), reporter.now_ms, reporter.now_ms, self.is_loop)
         if record.predates_restore(revision, node_ms):
             progress = progress.after_restore()
+        end = self._unless_overruled(self._end, record)
         if record.time_ms == self._success_ms:  # A frequent job may not have written it.
             progress = reporter.with_success(progress, record.time_ms)
-        progress = reporter.with_claim(reporter.with_run(progress, None, self._end), run)
+        progress = reporter.with_claim(reporter.with_run(progress, None, end), run)
         claimed = record.with_claim(due_ms, reporter.owner, self._schedule, node_ms)
         success_ms = progress.success_ms if (progress.success_ms or 0) < due_ms else None
         claim = _Claim(due_ms, record.previous(due_ms), success_ms, run)

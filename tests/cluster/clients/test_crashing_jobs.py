@@ -14,11 +14,15 @@ pytestmark = pytest.mark.system
 BODIES = {
     "raises": ("1 / 0", "raised ZeroDivisionError"),
     "raises after its report": ("ticks.report(0); 1 / 0", ""),
+    "has a child that reports": (
+        "os.fork() or (ticks.report(3), os._exit(0)); os.wait(); tick.previous and ticks.close()",
+        "exited with 3",
+    ),
     "has a child that raises": ("os.fork() or 1 / 0; os.wait(); break", None),
 }
 
 
-def test_an_exception_that_ends_the_program_fails_only_its_own_unfinished_run(tmp_path):
+def test_a_run_fails_if_it_ends_the_program_or_its_child_reports_that(tmp_path):
     with running_cluster(tmp_path, 1) as cluster, Client(cluster.nodes[0].url) as client:
         for name, (body, error) in BODIES.items():
             program = (
@@ -29,5 +33,6 @@ def test_an_exception_that_ends_the_program_fails_only_its_own_unfinished_run(tm
             command = [sys.executable, "-c", program]
             subprocess.run(command, env=environment(), check=False, timeout=120)
             jobs = client.administer("GET", "/jobs")["jobs"]
-            (last,) = (job["last"] for job in jobs if job["name"] == name)
-            assert (last and last["error"]) == error, name
+            (job,) = (each for each in jobs if each["name"] == name)
+            assert (job["last"] and job["last"]["error"]) == error, name
+            assert bool(job["last_success"]) == (error == ""), name
