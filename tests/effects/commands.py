@@ -264,6 +264,10 @@ FILES = {
 UNTIL_REGISTERED = (
     """sh -c 'until "$@" | grep Addr; do :; done' sh $program get --prefix services/"""
 )
+LEFT_EARLY = {
+    "key instance-states/*/record": '*"lost"*soon after its start*',
+    "* instance-states/*": "*",  # A standby key may pass before the record is final.
+}
 
 PROGRAMS = {
     "lock": Row(
@@ -284,10 +288,11 @@ PROGRAMS = {
     "register": Row(
         fails("'' web2:80 -- touch ran", "name"),
         fails("web web2 -- touch ran", "web2"),
-        does(f"web web1:80 -- {UNTIL_REGISTERED}", {"key *services/web/web1-80*": GONE}),
+        does(f"web web1:80 -- {UNTIL_REGISTERED}", {"key services/web/web1-80": GONE} | LEFT_EARLY),
         {
             "new": does(
-                f"web web2:80 -- {UNTIL_REGISTERED}", {"passing *services/web/web2-80*": "*"}
+                f"web web2:80 -- {UNTIL_REGISTERED}",
+                {"passing services/web/web2-80": "*"} | LEFT_EARLY,
             )
         },
     ),
