@@ -37,6 +37,7 @@ OMITTED = {
     *("PUT /witness", "DELETE /witness", "POST /witness/reset"),
     # These do not depend on the keys, the leases or the history.
     *("POST /syntax", "POST /bench", "authenticate", "user_change_password", "auth_disable"),
+    "POST /logout",
     # These also need TLS.
     *("PUT /issuers/{name}", "DELETE /issuers/{name}", "DELETE /users/{name}/block"),
 }

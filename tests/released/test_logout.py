@@ -33,7 +33,7 @@ def test_a_login_works_on_all_nodes_and_is_revocable_once_all_are_upgraded(tmp_p
             node.stop()
             node.sources = version
             node.start()
-            cluster.leader()
+            cluster.wait_until_healthy()
 
         restart(one, None)
         shared = log_in(one)
