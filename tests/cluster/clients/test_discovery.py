@@ -594,7 +594,7 @@ async def main():
     await one.wait_registered(240)
     if not (child := os.fork()):
         one.set_healthy(False)
-        for step in (one.close(), one.__aexit__(None)):
+        for step in (one.close(), one.__aexit__(None, None, None)):
             assert list(step.__await__()) == []
         os._exit(one.is_registered)
     assert os.waitpid(child, 0)[1] == 0
