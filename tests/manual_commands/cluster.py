@@ -228,7 +228,8 @@ def _take_locks(cluster: PastCluster) -> None:
 
 def _leave_records(cluster: PastCluster, release: _Release) -> None:
     sync = "sync", "shop/", "--to=released.yaml", "--rollout=rollouts/shop", "--", "true"
-    cron = "cron", "jobs/cleanup", "@every 1s", "--", "touch", "cleaned"
+    # With the default grace period, the stopped job would become overdue during the later tests.
+    cron = "cron", "jobs/cleanup", "@every 1s", "--grace=24h", "--", "touch", "cleaned"
     with (
         release.running(*sync, **cluster.credentials("shop")) as host,
         release.running(*cron, **cluster.credentials("jobs")) as job,

@@ -25,6 +25,7 @@ RULES_IN_TEXT = re.compile(
     r"|give the prefix of the keys|keep_ttl needs a key|allows no write|nothing to compare"
     r"|another operation (writes|deletes)|no such grant|names no voter|two members have"
     r"|only from an https:// URL|cannot use the (key set|CA)|either the keys or a CA|printable char"
+    r"|revocable=true can log out"
 )
 
 
