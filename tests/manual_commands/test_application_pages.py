@@ -87,6 +87,7 @@ def test_discovery(proxies, page, shell):
     for name in "server", "opt/web/server":
         shell.script(name, f"exec {WEB_SERVER}")
     shell.log_in("web")
+    page.omit("Registering a FastAPI service")  # see tests/packaging/test_fastapi_service.py
     assert "10.0.0.7:8080" in shell.run(page.program("client.register"))
     with page.running("/opt/web/server") as output:
         wait_for("registered 10.0.0.7:8080", output)

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.support.packaging.built_file import ROOT
 from tests.support.programs.conda import require_package
 
 TOO_NEW = "3.15"  # for the server, but not for the client
@@ -25,3 +26,10 @@ def find_python(version: str) -> Path:
         if done.returncode == 0:
             return Path(done.stdout.strip())
     return require_package(f"python={version}") / name
+
+
+def newest_client_python() -> str:
+    """Return the newest Python, in an environment with the packages of ``.build/client.txt``."""
+    create = "from tests.__main__ import environment; print(environment((('client',),)))"
+    command = [find_python(TOO_NEW), "-c", create]
+    return subprocess.check_output(command, cwd=ROOT, text=True).strip()

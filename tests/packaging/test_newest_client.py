@@ -8,18 +8,15 @@ import sys
 
 import pytest
 
-from tests.packaging.interpreters import TOO_NEW, find_python
+from tests.packaging.interpreters import newest_client_python
 from tests.support.packaging.built_file import PATH, ROOT, copy_cache
 
 pytestmark = pytest.mark.system
 
-CREATE_ENVIRONMENT = "from tests.__main__ import environment; print(environment((('client',),)))"
-
 
 @pytest.mark.long
 def test_the_tests_of_the_client_and_the_fixtures_pass(pyz, pyz_cache, tmp_path):
-    create = [find_python(TOO_NEW), "-c", CREATE_ENVIRONMENT]
-    python = subprocess.check_output(create, cwd=ROOT, text=True).strip()
+    python = newest_client_python()
     inherited = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST_")}
     servers = {"ANCHOR_BINARY": str(pyz.resolve()), "TEST_SERVER_PYTHON": sys.executable}
     copy_cache(pyz_cache, tmp_path / "cache")
