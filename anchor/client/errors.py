@@ -99,6 +99,14 @@ class Locked(ClientError):  # noqa: N818 - reads better in an except
         self.key = key
 
 
+class LockLost(ClientError):  # noqa: N818 - reads better in an except
+    """A ``with`` block may have run without its lock, semaphore or leadership ``name``."""
+
+    def __init__(self, name: bytes, reason: str) -> None:
+        super().__init__(f"the lock {_quote(name)} may have had another holder: {reason}")
+        self.name = name
+
+
 def _quote(text: bytes) -> str:
     return repr(text[:200].decode(errors="replace"))
 

@@ -29,7 +29,7 @@ class Factories[WatchT, ItemsT, LogT, DiffT, LockT, ElectionT, TicksT](Operation
     _make_items: Callable[[ItemReader], ItemsT]
     _make_log: Callable[[LogReader], LogT]
     _make_diff: Callable[[DiffReader], DiffT]
-    _make_lock: Callable[[LockProtocol, float | None, Callable[[], object] | None], LockT]
+    _make_lock: Callable[[LockProtocol, float | None, Callable[[], object] | None, bool], LockT]
     _make_election: Callable[[Operations[Any], str | bytes, float], ElectionT]
     _make_ticks: Callable[[TickProtocol], TicksT]
 
@@ -95,7 +95,7 @@ class Factories[WatchT, ItemsT, LogT, DiffT, LockT, ElectionT, TicksT](Operation
         keys = selection(prefix, key, readable=readable, expiring=expiring)
         return self._make_diff(diff_reader(call, keys, from_, to))
 
-    def lock(
+    def lock(  # noqa: PLR0913 - the lock's options
         self,
         name: str | bytes,
         *,
@@ -103,15 +103,17 @@ class Factories[WatchT, ItemsT, LogT, DiffT, LockT, ElectionT, TicksT](Operation
         ttl: float = LOCK_TTL_SECONDS,
         value: str | bytes | None = None,
         on_lost: Callable[[], object] | None = None,
+        cancel: bool = False,
     ) -> LockT:
         """Return a lock, to be acquired with ``with`` or ``acquire``.
 
         Acquiring raises Locked after ``wait`` seconds, or at once with False. With None or True it
         waits indefinitely. If the holder dies, the lock is released after ``ttl`` seconds.
         ``value`` identifies the holder to other clients. ``on_lost`` is called without arguments if
-        the lock is lost; the blocking client calls it from a background thread.
+        the lock is lost; the blocking client calls it from a background thread. With asyncio,
+        ``cancel=True`` cancels the ``async with`` block at the loss, which then raises LockLost.
         """
-        return self._make_lock(self.lock_protocol(name, value, ttl), wait, on_lost)
+        return self._make_lock(self.lock_protocol(name, value, ttl), wait, on_lost, cancel)
 
     def semaphore(  # noqa: PLR0913 - the lock's options
         self,
@@ -122,6 +124,7 @@ class Factories[WatchT, ItemsT, LogT, DiffT, LockT, ElectionT, TicksT](Operation
         ttl: float = LOCK_TTL_SECONDS,
         value: str | bytes | None = None,
         on_lost: Callable[[], object] | None = None,
+        cancel: bool = False,
     ) -> LockT:
         """Return a lock that up to ``limit`` clients can hold at once, granted in arrival order.
 
@@ -129,7 +132,7 @@ class Factories[WatchT, ItemsT, LogT, DiffT, LockT, ElectionT, TicksT](Operation
         give different limits, no holder's limit is exceeded; ``lock`` has a limit of 1. The other
         arguments are those of ``lock``.
         """
-        return self._make_lock(self.lock_protocol(name, value, ttl, limit), wait, on_lost)
+        return self._make_lock(self.lock_protocol(name, value, ttl, limit), wait, on_lost, cancel)
 
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> ElectionT:
         """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""

@@ -116,6 +116,12 @@ def check_chunks(watch: Watch, check: Callable[[bytes], None]) -> None:
     watch._source.check_chunk = check
 
 
+def silenced(lock: Lock) -> Lock:
+    """Make a lock neither log nor raise its loss, which the caller handles, and return it."""
+    lock._reports_loss = False
+    return lock
+
+
 def rejection_of(lock: Lock) -> Refused | None:
     """Return the error response that ended the lock's renewals, if any."""
     return lock._protocol.rejection

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 
 from anchor.client.core.callbacks import synchronous
 from anchor.client.core.elections import leader_of
-from anchor.client.core.lock_protocol import Held
+from anchor.client.core.held import Held
 from anchor.client.http.arguments import to_bytes
 from anchor.client.http.fork_safety import detect_fork, prepare_for_threads, reset_after_fork
 from anchor.client.iterators import Leaders
@@ -27,14 +27,21 @@ class Lock(Held):
     ``token`` is a fencing token that increases with each holder. Pass it to the guarded resource,
     which must reject tokens lower than one it has seen, because a paused holder may not know that
     it lost the lock. A running holder sees ``lost`` before another client can acquire the lock.
+    A ``with`` block that has not noticed a loss ends with LockLost.
 
     The holders of a semaphore overlap, so their tokens only give their order of arrival. Guard
     their writes with ``condition``.
     """
 
     def __init__(
-        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], object] | None
+        self,
+        holding: LockProtocol,
+        wait: float | None,
+        on_lost: Callable[[], object] | None,
+        cancel: bool = False,  # noqa: FBT001, FBT002 - only the clients create locks
     ) -> None:
+        if cancel:
+            raise TypeError("cancel=True needs anchor.client.aio; test lock.lost, or pass on_lost")
         super().__init__(holding, wait, synchronous(on_lost))
         self.forked()
         reset_after_fork(self)
@@ -59,23 +66,26 @@ class Lock(Held):
         return True
 
     def release(self) -> None:
-        """Release the lock."""
+        """Release the lock. A loss is logged, but not raised."""
+        self._leave(ends_normally=False)
+
+    def _leave(self, *, ends_normally: bool) -> None:
         detect_fork()
         self._released.set()
-        run_sync(self._protocol.release())
+        run_sync(self._release(ends_normally=ends_normally))
 
     def __enter__(self) -> Self:
         self.acquire()
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.release()
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._leave(ends_normally=kind is None)
 
     def _renew(self, released: threading.Event) -> None:
         async def is_released(seconds: float) -> bool:
             return released.wait(seconds)
 
-        if not run_sync(self._protocol.keep_alive(is_released)) and self._on_lost is not None:
+        if run_sync(self._renew_until_lost(is_released)) and self._on_lost is not None:
             self._on_lost()
 
 
@@ -101,6 +111,7 @@ class Election:
         *,
         wait: float | None = None,
         on_lost: Callable[[], object] | None = None,
+        cancel: bool = False,
     ) -> Leadership:
         """Wait until elected. ``value`` identifies this candidate to the others.
 
@@ -108,7 +119,7 @@ class Election:
         down. The other arguments are those of ``Client.lock``.
         """
         protocol = self._operations.lock_protocol(self._name, value, self._ttl)
-        leadership = Leadership(protocol, wait, on_lost)
+        leadership = Leadership(protocol, wait, on_lost, cancel)
         leadership.acquire()
         self._leadership = leadership
         return leadership

@@ -35,6 +35,7 @@ These properties are checked:
 - A renewal is acknowledged only if it was committed, and reports no live session as expired.
 - Locks are acquired with the real client code. They are mutually exclusive and fair, and every
   waiter eventually acquires the lock. A semaphore never has more holders than any holder's limit.
+  A block that has lost its lock never ends normally and unnoticed.
 - Ticks are claimed with the real client code, under wrong clocks. No time goes to two processes.
 - At the end, the history of all clients must be linearizable across all keys: no acknowledged write
   is lost or applied twice, no read is stale, and no transaction is partially visible.

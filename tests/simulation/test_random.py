@@ -36,6 +36,8 @@ EXPECTED_EVENTS = [
     "leader elected",
     "lease request done",
     "lock: acquired",
+    "lock: loss noticed",
+    "lock: loss raised",
     "lock: lost",
     "lock: write fenced off",
     "log overwritten",

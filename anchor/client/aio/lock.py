@@ -16,11 +16,12 @@ from anchor.client.clock import clock
 from anchor.client.core.awaitable import ContextCoroutine
 from anchor.client.core.callbacks import run_callback
 from anchor.client.core.elections import leader_of
-from anchor.client.core.lock_protocol import Held
+from anchor.client.core.held import Held
 from anchor.client.http.arguments import to_bytes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Generator
+    from types import TracebackType
 
     from anchor.client.core.elections import Leader
     from anchor.client.core.lock_protocol import LockProtocol
@@ -92,19 +93,25 @@ class Lock(Held):
     """
 
     def __init__(
-        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], object] | None
+        self,
+        holding: LockProtocol,
+        wait: float | None,
+        on_lost: Callable[[], object] | None,
+        cancel: bool = False,  # noqa: FBT001, FBT002 - only the clients create locks
     ) -> None:
         super().__init__(holding, wait, on_lost)
         self._keepalive_task: asyncio.Task[None] | None = None
         self._is_awaited = False  # acquired by ``await``, so ``async with`` takes it over
+        self._cancels = cancel
+        self._scope: asyncio.Timeout | None = None  # of the block that a loss cancels
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self._acquire_for_await().__await__()
 
     async def _acquire_for_await(self) -> Self:
         if self._is_awaited:
-            await self.acquire()  # raises: two callers must not count as one holder
-        await self.__aenter__()
+            await self._acquire()  # raises: two callers must not count as one holder
+        await self._take()
         self._is_awaited = True
         return self
 
@@ -113,37 +120,67 @@ class Lock(Held):
 
         It can also raise another ClientError.
         """
+        if self._cancels:
+            raise RuntimeError("cancel=True needs a block to cancel; use async with, not acquire()")
+        await self._acquire()
+        return True
+
+    async def _acquire(self) -> None:
         await self._protocol.acquire(self._wait, _pace, shielded)
         self._keepalive_task = start_task(self._keep_alive())
-        return True
+
+    async def _take(self) -> None:
+        if not self._is_awaited:
+            await self._acquire()
+        self._is_awaited = False
 
     async def release(self) -> None:
         """Release the lock. Canceling this call does not stop the release."""
+        await self._leave(ends_normally=False)
+
+    async def _leave(self, *, ends_normally: bool) -> None:
         self._is_awaited = False
         task, self._keepalive_task = self._keepalive_task, None
         try:
             if task is not None:
                 task.cancel()
                 await asyncio.wait([task])
-        finally:
+        except BaseException:
             await self._protocol.release()
+            raise
+        await self._release(ends_normally=ends_normally)
 
     async def __aenter__(self) -> Self:
-        if not self._is_awaited:
-            await self.acquire()
-        self._is_awaited = False
+        await self._take()
+        if self._cancels:
+            is_lost = self._keepalive_task is None  # between ``await`` and the block
+            self._scope = await asyncio.timeout(0 if is_lost else None).__aenter__()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.release()
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        scope, self._scope = self._scope, None
+        try:
+            if scope is not None:
+                await scope.__aexit__(kind, error, traceback)
+        except TimeoutError:  # The loss has canceled the block, and nothing else has.
+            raise self._protocol.describe_loss() from error
+        finally:
+            await self._leave(ends_normally=kind is None)
 
     async def _keep_alive(self) -> None:
         async def is_released(seconds: float) -> bool:
             await asyncio.sleep(seconds)  # release() cancels this task
             return False
 
-        await self._protocol.keep_alive(is_released)
+        await self._renew_until_lost(is_released)
         self._keepalive_task = None  # ``release`` must not cancel the callback, which may call it.
+        if self._scope is not None and not self._scope.expired():
+            self._scope.reschedule(0)
         try:
             await run_callback(self._on_lost)
         except Exception:
@@ -153,8 +190,8 @@ class Lock(Held):
 class Leadership(Lock):
     """See :class:`anchor.client.lock.Leadership`."""
 
-    async def __aenter__(self) -> Self:
-        return self
+    async def _take(self) -> None:
+        """Do nothing: the campaign has acquired it."""
 
 
 class Election:
@@ -177,16 +214,17 @@ class Election:
         *,
         wait: float | None = None,
         on_lost: Callable[[], object] | None = None,
+        cancel: bool = False,
     ) -> ContextCoroutine[Leadership]:
         """Wait until elected, with ``await`` or ``async with``, which resigns at its end.
 
         ``value`` identifies this candidate to the others.
         """
         protocol = self._operations.lock_protocol(self._name, value, self._ttl)
-        return ContextCoroutine(self._win(Leadership(protocol, wait, on_lost)))
+        return ContextCoroutine(self._win(Leadership(protocol, wait, on_lost, cancel)))
 
     async def _win(self, leadership: Leadership) -> Leadership:
-        await leadership.acquire()
+        await leadership._acquire()  # noqa: SLF001 - the block follows
         self._leadership = leadership
         return leadership
 

@@ -15,6 +15,8 @@ revision is the fencing token. It increases with each holder, even across a clus
    the holder gives up before anyone else can get the lock.
 4. A client that gives up, or does not know whether it was queued, deletes its session and with it
    the key. If that request fails too, both expire.
+5. A holder reads its key before it releases the lock. A key that still has the token as its create
+   revision has existed all along, so the lock was held throughout, whatever any clock did.
 
 A semaphore is a lock with a limit above 1: the first keys up to that limit hold it (see
 :mod:`anchor.client.core.lock_queue`).
@@ -31,7 +33,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
-from anchor.client.core.callbacks import check_callable
 from anchor.client.core.lock_queue import (
     GONE,
     HOLDING,
@@ -43,8 +44,8 @@ from anchor.client.core.lock_queue import (
 )
 from anchor.client.core.retry import TimeBudget
 from anchor.client.core.sessions import open_session
-from anchor.client.errors import ClientError, Locked, Refused
-from anchor.client.http.arguments import check_seconds, to_bytes, to_wait
+from anchor.client.errors import ClientError, Locked, LockLost, Refused
+from anchor.client.http.arguments import check_seconds, to_bytes
 from anchor.client.http.connections import JSON_CONTENT, Request
 from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 from anchor.client.http.responses import SessionLost, is_session_lost, is_transient
@@ -95,6 +96,10 @@ _SILENT_HEARTBEATS = 1.15  # then the waiter renews its session anyway, and open
 
 RELEASE_SECONDS = 5.0
 
+_BRIEF_CHECK_SECONDS = 1.0
+
+_BROKEN = -math.inf  # the ``used_at`` of a session whose key was deleted: no time is left
+
 _NO_SLOT = "no slot"  # a waiter's state if its renewal came due before it could open its stream
 
 
@@ -133,12 +138,14 @@ class LockProtocol:
         self._acquiring = threading.Lock()  # never waited for
         self._session: Session | None = None
         self._lost_session: Session | None = None  # the last session that lost the lock
+        self._inherited_token = 0  # of a lock that the parent process holds
         self.rejection: Refused | None = None  # the error response that ended the renewals
         reset_after_fork(self)
 
     def forked(self) -> None:
         """Drop the session: the lock belongs to the parent process."""
         self._session = None
+        self._inherited_token = self.token
         self._acquiring = threading.Lock()
 
     @property
@@ -178,7 +185,7 @@ class LockProtocol:
                 "this lock is already held or being acquired; release it first, or call lock() or "
                 "semaphore() separately in each thread or task"
             )
-        self._pace, self._shield = pace, shield
+        self._pace, self._shield, self.rejection = pace, shield, None
         deadline = math.inf if wait_seconds is None else clock() + wait_seconds
         try:
             while not await self._wait_in_queue(deadline):
@@ -344,11 +351,9 @@ class LockProtocol:
     async def _renew(self, session: Session) -> None:
         """Renew a holder's session. Raises QueueEntryLost.
 
-        The session is dropped if another client may already hold the lock.
+        No grace period is left if another client may already hold the lock.
         """
-        deadline = session.used_at + SAFE_FRACTION * session.ttl_seconds
-        urgent_at = session.used_at + URGENT_FRACTION * session.ttl_seconds
-        budget = TimeBudget(clock(), deadline, deadline, urgent_at)
+        budget = _renewal_budget(session)
         transaction = {"if": [Key(self._queue_key(session)).version != 0]}
         try:
             if await self._renew_unchanged(session, budget):
@@ -360,7 +365,7 @@ class LockProtocol:
             self.rejection = error if isinstance(error, Refused) else None
             raise QueueEntryLost from None
         if not outcome.succeeded:
-            self._drop_session(session)
+            session.used_at = _BROKEN  # The session still exists, so ``release`` must close it.
             raise QueueEntryLost
 
     async def _renew_unchanged(self, session: Session, budget: TimeBudget) -> bool:
@@ -391,50 +396,61 @@ class LockProtocol:
         session.complete_write(sent_at)
         return outcome_of(response)
 
-    async def release(self) -> None:
-        """Release the lock or leave the queue. If the request fails, the session expires."""
+    def describe_loss(self) -> LockLost:
+        """Return the error for a lock that has turned out to be lost."""
+        if self._session is None or self._session.used_at == _BROKEN or self.seconds_left:
+            reason = "its key was deleted, or its session was ended"
+        elif self.rejection is not None and not is_transient(self.rejection):
+            reason = f"its renewal was rejected: {self.rejection}"
+        else:
+            reason = (
+                f"it was not renewed in time (ttl={self._ttl_seconds:g}); look for an outage, "
+                "a paused process, or a call that blocks the event loop"
+            )
+        return LockLost(self._queue.name, reason)
+
+    async def release(self, *, checks: bool = False, needs_proof: bool = False) -> LockLost | None:
+        """Release the lock or leave the queue. If the request fails, the session expires.
+
+        With ``checks``, return an error if the lock was lost. ``needs_proof`` waits out an outage
+        for the client's timeout, and then counts the lock as lost. Otherwise the check is brief,
+        and a lock that was renewed in time gets the benefit of the doubt.
+        """
         detect_fork()
+        loss, was_renewed = self.describe_loss(), self.seconds_left > 0
         session, self._session = self._session, None
-        self.token = 0
-        if session is not None:
-            await self._shield(partial(session.close, TimeBudget.start(RELEASE_SECONDS)))
+        token, self.token = self.token, 0
+        try:
+            if not checks or token in {0, self._inherited_token}:
+                return None
+            if session is None or session.used_at == _BROKEN:
+                return loss
+            patient_seconds = max(RELEASE_SECONDS, self._queue.timeouts[0])
+            seconds = patient_seconds if needs_proof else _BRIEF_CHECK_SECONDS
+            return None if await self._is_queued(session, token, seconds) else loss
+        except ClientError as error:
+            if not was_renewed:
+                return loss
+            reason = f"its release could not confirm that it was still held: {error}"
+            return LockLost(self._queue.name, reason) if needs_proof else None
+        finally:
+            if session is not None:
+                await self._shield(partial(session.close, TimeBudget.start(RELEASE_SECONDS)))
+
+    async def _is_queued(self, session: Session, token: int, seconds: float) -> bool:
+        """Return whether a holder's key still exists. Raises ClientError after ``seconds``."""
+        key, budget = self._queue_key(session), TimeBudget.start(seconds)
+        renewal = _renewal_budget(session)
+        if clock() < renewal.deadline < budget.deadline:
+            with contextlib.suppress(ClientError):  # It fails over before the key can expire.
+                return await self._queue.has_key(key, token, renewal)
+        return await self._queue.has_key(key, token, budget)
 
 
-class Held:
-    """The state of a lock, shared by the blocking and the asyncio ``Lock``."""
-
-    def __init__(
-        self, holding: LockProtocol, wait: float | None, on_lost: Callable[[], object] | None
-    ) -> None:
-        check_callable(on_lost, "on_lost")
-        self._protocol = holding
-        self._wait = to_wait(wait)
-        self._on_lost = on_lost
-
-    @property
-    def token(self) -> int:
-        """The fencing token; 0 while the lock is not held."""
-        return self._protocol.token
-
-    @property
-    def lost(self) -> bool:
-        """Whether another client may hold the lock now or soon. If so, stop the guarded work."""
-        return not self._protocol.seconds_left
-
-    @property
-    def seconds_left(self) -> float:
-        """How long the lock is guaranteed to remain exclusive, even without further renewals."""
-        return self._protocol.seconds_left
-
-    @property
-    def condition(self) -> Condition:
-        """A condition that is true while the lock is held: ``txn(if_=[lock.condition], …)``."""
-        return self._protocol.condition
-
-    @property
-    def grace_seconds(self) -> float:
-        """The time left to stop the guarded work after the lock is lost."""
-        return self._protocol.grace_seconds
+def _renewal_budget(session: Session) -> TimeBudget:
+    deadline = session.used_at + SAFE_FRACTION * session.ttl_seconds
+    urgent_at = session.used_at + URGENT_FRACTION * session.ttl_seconds
+    return TimeBudget(clock(), deadline, deadline, urgent_at)
 
 
 def _seconds_to_renewal(session: Session) -> float:

@@ -74,9 +74,9 @@ def test_async_on_lost_runs_to_its_end_and_its_error_is_logged(cluster, caplog):
             await finished.wait()
 
     asyncio.run(main())
-    assert [(each.name, each.exc_info[0]) for each in caplog.records] == [
-        ("anchor.client", ValueError)
-    ]
+    loss, *errors = caplog.records
+    assert "may have had another holder" in loss.message
+    assert [(each.name, each.exc_info[0]) for each in errors] == [("anchor.client", ValueError)]
 
 
 @pytest.mark.blocking

@@ -55,10 +55,10 @@ def test_lock_is_granted_in_queue_order_with_increasing_tokens(cluster: Cluster)
         assert lock_queue(client, "served") == []
 
 
-def test_uncontended_lock_takes_three_round_trips(
+def test_uncontended_lock_takes_four_round_trips(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Open a session, create the queue entry, and close the session."""
+    """Open a session, create the queue entry, read it at the end, and close the session."""
     requests: list[str] = []
     call = RetryingCaller.call
 
@@ -70,7 +70,7 @@ def test_uncontended_lock_takes_three_round_trips(
     with Client(endpoints(cluster)) as client:
         with client.lock("unwanted") as lock:
             assert lock.token
-        assert requests == ["POST /sessions", "POST /txn", "DELETE /sessions"]
+        assert requests == ["POST /sessions", "POST /txn", "GET /kv/unwan", "DELETE /sessions"]
 
 
 def test_timed_out_waiter_learns_the_holder_and_leaves_no_entry(cluster: Cluster) -> None:

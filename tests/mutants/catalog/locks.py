@@ -71,6 +71,14 @@ LOCKS = (
         Simulated(replace(plans.SEMAPHORE_CONTENTION, seed=27), "more holders than the limit"),
     ),
     Mutant(
+        "release-trusts-the-last-renewal",
+        "a block whose lock was broken since its last renewal ends normally",
+        "client/core/lock_protocol.py",
+        "None if await self._is_queued(session, token, seconds) else loss",
+        "None if was_renewed else loss",
+        Simulated(plans.LOCK_CONTENTION, "lock lost in silence"),
+    ),
+    Mutant(
         "reacquired-lock-counts-as-lost",
         "a reacquired lock counts as lost if the previous acquisition was",
         "client/core/lock_protocol.py",

@@ -6,6 +6,10 @@ hold the lock, waiters must acquire it in order, and the lock must never become 
 With limits above 1 the lock is a semaphore, and the holders must never outnumber the limit of any
 of them.
 
+An operator occasionally breaks the lock. A block whose key did not last to its end must raise
+LockLost, unless it has noticed the loss. A block whose key did last must not raise while its lock
+is still valid. ``scenarios/test_lock_blocks.py`` checks that it outlasts failovers and outages.
+
 If the cluster's clocks jump, a session can expire early. Two clients may then both believe that
 they hold the lock, and only the fencing token distinguishes them.
 """
@@ -16,12 +20,14 @@ import random
 from typing import cast
 
 from anchor.client.clock import clock
+from anchor.client.core.held import Held
 from anchor.client.core.lock_protocol import GRACE_FRACTION, SAFE_FRACTION, LockProtocol
 from anchor.client.core.lock_queue import LockQueue
 from anchor.client.core.retry import RetryingCaller
-from anchor.client.errors import ClientError, Locked
+from anchor.client.errors import ClientError, Locked, LockLost
 from anchor.client.http.endpoints import Endpoints
 from anchor.client.http.pool import ConnectionPool
+from anchor.fsm import DeleteRange, Transaction, encode_command
 from tests.simulation.plan import DRIFT, Plan
 from tests.simulation.reference import Reference
 from tests.simulation.workloads.http_transport import SimulatedConnections
@@ -41,8 +47,9 @@ class FencedResource:
 
     def __init__(self, reference: Reference, plan: Plan) -> None:
         self.clients: list[LockClient] = []
+        self.broken: set[int] = set()  # the tokens whose keys an operator has tried to delete
         self._reference = reference
-        self._is_exclusive = plan.min_lifetime_ms(
+        self.is_exclusive = plan.min_lifetime_ms(
             plan.lock_ttl_ms
         ) > SAFE_FRACTION * plan.lock_ttl_ms / (1 - DRIFT)
         self._is_semaphore = max(plan.lock_limits) > 1  # holders overlap, so tokens fence nothing
@@ -56,8 +63,9 @@ class FencedResource:
         if client.token != client.known_token:
             client.known_token = client.token
             self._check_new_holder(client)
-        if self._is_exclusive:
-            others = [each for each in self.clients if each is not client and each.may_write()]
+        if self.is_exclusive and client.token not in self.broken:
+            unbroken = [each for each in self.clients if each.token not in self.broken]
+            others = [each for each in unbroken if each is not client and each.may_write()]
             claim = "more holders than the limit" if self._is_semaphore else "two lock holders"
             limit = min(each.limit for each in (client, *others))
             require(len(others) < limit, claim, client.id, *(each.id for each in others))
@@ -92,7 +100,7 @@ class FencedResource:
             token,
             *ahead,
         )
-        if self._is_exclusive and not self._is_semaphore:
+        if self.is_exclusive and not self._is_semaphore:
             require(
                 token > self._last_token,
                 "fencing token regressed",
@@ -102,14 +110,39 @@ class FencedResource:
             )
         self._last_token = token
 
+    def key_of(self, token: int) -> bytes | None:
+        """Return the queue key with this token, if it still exists in truth."""
+        for key, each in self._reference.model.keys.items():
+            if key.startswith(LOCK_NAME + b"/") and each.value and each.create_revision == token:
+                return key
+        return None
+
     def write(self, client: LockClient, token: int) -> None:
         """Receive a write, possibly long after it was sent."""
         if self._is_semaphore or token >= self._highest_token:
             self._highest_token = token
             return
         client.count("lock: write fenced off")
-        has_lock = token == client.token and client.seconds_left
-        require(not (has_lock and self._is_exclusive), "lock holder fenced off", client.id, token)
+        has_lock = token == client.token and client.seconds_left and token not in self.broken
+        require(not (has_lock and self.is_exclusive), "lock holder fenced off", client.id, token)
+
+
+class Block(Held):
+    """The part of a ``Lock`` that both clients share. It keeps its log to itself."""
+
+    is_logged = False
+
+    def _log_once(self, token: int, _loss: LockLost) -> None:
+        self._logged_token, self.is_logged = token, True
+
+
+class Unawaited:
+    """A request whose outcome does not matter."""
+
+    deadline = 0.0
+
+    def resolve(self, _outcome: object) -> None:
+        """Ignore the outcome."""
 
 
 class LockClient(Process):
@@ -178,16 +211,26 @@ class LockClient(Process):
             self.do(lambda: self.spawn(self._run()))
 
     def _inject_fault(self) -> None:
-        """Pause or kill the process for a while."""
+        """Break the lock, or pause or kill the process for a while."""
         rng, ttl_ms = self._rng, 1000 * self._ttl_seconds
         duration_ms = ttl_ms * rng.choice((0.3, 1.0, 2.5)) * rng.random()
-        if rng.random() < 0.7:
+        if rng.random() < 0.25:
+            self.break_lock()
+        elif rng.random() < 0.7:
             self.pause()
             self._cluster.later(duration_ms, self.resume)
         elif self.up:
             self.power_off()
             self._cluster.later(duration_ms, self._start)
         self._cluster.later(duration_ms + 3 * ttl_ms * rng.random(), self._inject_fault)
+
+    def break_lock(self) -> None:
+        """Delete the client's key if it holds the lock, as an operator would."""
+        key, leader = self._resource.key_of(self.token), self._cluster.leader()
+        if key is not None and leader is not None:
+            self._resource.broken.add(self.token)
+            command = encode_command(Transaction((), (DeleteRange(key, key + b"\0"),), ()))
+            leader.transact(command, None, Unawaited())
 
     def stop(self) -> None:
         """After healing, acquire the lock one last time and finish."""
@@ -237,12 +280,14 @@ class LockClient(Process):
     async def _hold(self, holding: LockProtocol) -> None:
         """Keep the lock alive like :class:`anchor.client.lock.Lock`, and write to the resource."""
         released, lost = Signal[bool](self), Signal[bool](self)
+        style = self._rng.choice(("oblivious", "oblivious", "polls", "on_lost"))
+        block = Block(holding, None, (lambda: None) if style == "on_lost" else None)
 
         async def is_released(seconds: float) -> bool:
             return bool(await released.wait(seconds))
 
         async def keep() -> None:
-            if not await holding.keep_alive(is_released):
+            if await block._renew_until_lost(is_released):
                 self._cluster.trace.count("lock: lost")
                 lost.send(True)
 
@@ -258,7 +303,25 @@ class LockClient(Process):
                 break
             await self.sleep_for(0.1 * self._ttl_seconds)
         released.send(True)
-        await holding.release()
+        has_noticed = block.lost if style == "polls" else style == "on_lost" and bool(lost.value)
+        await self._leave(block, has_noticed=has_noticed)
+
+    async def _leave(self, block: Block, *, has_noticed: bool) -> None:
+        """End a block normally, and compare what it reports with the truth."""
+        token, valid_until = block.token, clock() + block.seconds_left
+        was_held = self._resource.key_of(token) is not None
+        try:
+            await block._release(ends_normally=True)
+        except LockLost as error:
+            self.count("lock: doubt raised" if was_held else "lock: loss raised")
+            require(not has_noticed, "noticed loss raised", self.id, token)
+            require(block.is_logged, "lock loss not logged", self.id, token)
+            is_intact = was_held and token not in self._resource.broken
+            is_valid = self._resource.is_exclusive and clock() < valid_until
+            require(not (is_intact and is_valid), "valid lock reported lost", self.id, error)
+        else:
+            self.count("lock: block ended" if was_held else "lock: loss noticed")
+            require(was_held or has_noticed, "lock lost in silence", self.id, token)
 
     async def _wait_if_lost(self, holding: LockProtocol, lost: Signal[bool]) -> bool:
         """Return True once the loss of the lock is reported, or False if it is still held."""

@@ -137,8 +137,8 @@ class BlockingLock:
         self._loop.run(self._lock.__aenter__())
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.release()
+    def __exit__(self, *exception: object) -> None:
+        self._loop.run(self._lock.__aexit__(*exception))
 
     def acquire(self) -> bool:
         """Acquire the lock."""

@@ -136,6 +136,7 @@ class _Holder:
             value=None if value is None else os.fsencode(value),
             on_lost=self._woken.set,
         )
+        internal.silenced(lock_handle)
         releases.callback(lock_handle.release)  # before acquiring, in case a signal follows at once
         lock_handle.acquire()
         return lock_handle
