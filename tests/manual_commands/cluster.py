@@ -53,6 +53,7 @@ GRANTS = {
         "--state",
         "--read=services/",
         "--read=instance-states/services/",
+        "--read=jobs/",
         "--read=rollouts/",
     ],
 }
