@@ -160,32 +160,42 @@ class Client(Closing):
     def patience(self, seconds: float) -> None:
         self._operations.patience = seconds
 
-    def config[K: (str, bytes)](  # noqa: PLR0913 - the options and two callbacks
+    def config[K: (str, bytes), V = None](  # noqa: PLR0913 - the options and two callbacks
         self,
-        prefix: K,
+        prefix: K | list[K] | tuple[K, ...],
         *,
-        on_change: Callable[[ConfigUpdate[K]], object] | None = None,
+        parse: Callable[[dict[str, Any]], V] | None = None,
+        on_change: Callable[[ConfigUpdate[K, V]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
         validate: Callable[[ConfigSnapshot[K]], object] | None = None,
         cache: StrPath | None = None,
         consistency: str | None = None,
         identity: StrPath | None = None,
-    ) -> Config[K]:
+    ) -> Config[K, V]:
         """Load the keys below a prefix into a read-only mapping that keeps itself current.
 
-        Its keys lack the prefix, and its values are bytes. ``on_change`` is called after later
-        changes, and ``on_error`` when updates are interrupted, both from a background thread.
-        Raises ClientError if the keys cannot be loaded.
+        Its keys lack the prefix, and its values are bytes. Several prefixes are read at one
+        revision, and a later one wins. ``on_change`` is called after later changes, and
+        ``on_error`` when updates are interrupted, both from a background thread. Raises
+        ClientError if the keys cannot be loaded.
 
-        A snapshot for which ``validate`` raises never becomes visible. The file ``cache`` keeps the
-        last good one for a start during an outage. With ``consistency="stale"``, the first keys
-        come from a single node if the cluster has no quorum.
+        ``parse`` gets the keys as nested dictionaries of text, and its result becomes ``value``. A
+        snapshot never becomes visible if ``parse`` or ``validate`` raises, or ``validate`` returns
+        False. The file ``cache`` keeps the last good one for a start during an outage. With
+        ``consistency="stale"``, the first keys come from a single node if there is no quorum.
 
         Encrypted values are decrypted with the file ``identity``, or that in ``ANCHOR_IDENTITY``.
         If that fails, the error is a DecryptionError, and the snapshot never becomes visible.
         """
         reject_async(validate)
-        guard = Guard(prefix, validate, cache, consistency, Decryptor(identity))
+        guard = Guard(
+            prefix,
+            Decryptor(identity),
+            validate=validate,
+            parse=parse,
+            cache=cache,
+            consistency=consistency,
+        )
         return Config(self._operations, self._credentials, prefix, on_change, on_error, guard)
 
     def register(  # noqa: PLR0913 - the registration's options

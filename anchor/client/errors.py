@@ -116,15 +116,36 @@ class ConfigTimeout(ClientError, TimeoutError):  # noqa: N818 - reads better in 
 
 
 class InvalidConfig(ClientError):  # noqa: N818 - reads better in an except
-    """The ``validate`` of a configuration raised ``__cause__`` for the keys at ``revision``."""
+    """The ``parse`` or ``validate`` of a configuration raised ``__cause__``.
 
-    def __init__(self, revision: int, cause: BaseException, *, has_secrets: bool = False) -> None:
+    ``revision`` is the last write to its keys. Any write after ``accepted_revision``, which is 0 if
+    it is unknown, may be the bad one. ``fields`` has the invalid names, if the cause lists them.
+    """
+
+    accepted_revision = 0
+
+    def __init__(
+        self,
+        revision: int,
+        cause: BaseException,
+        *,
+        has_secrets: bool = False,
+        fields: tuple[str, ...] = (),
+    ) -> None:
         detail = "its message may quote a secret, so see __cause__" if has_secrets else cause
-        lines = f"{type(cause).__name__}: {detail}".splitlines()
-        reason = "; ".join(line.strip() for line in lines)
-        super().__init__(f"the keys at revision {revision} are invalid: {reason}")
+        where = f" in {', '.join(fields)}" if fields else ""
+        lines = f"{type(cause).__name__}{where}: {detail}".splitlines()
+        self._detail = "; ".join(line.strip() for line in lines)
+        super().__init__(f"the keys at revision {revision} are invalid: {self._detail}")
         self.revision = revision
+        self.fields = fields
         self.__cause__ = cause
+
+    def _name_writes(self, commands: str) -> None:
+        self._set_message(
+            f"the keys at revision {self.revision} are invalid: {self._detail}; "
+            f"the last write may not be the cause, so list the writes with {commands}"
+        )
 
 
 class DecryptionError(ClientError):

@@ -20,7 +20,6 @@ from weakref import WeakKeyDictionary
 
 from anchor.client import ClientError, ConfigSnapshot, internal
 from anchor.client.config import blocking
-from anchor.client.config.mirror import Mirror, tree_of
 from anchor.client.http.endpoints import host_and_port
 from anchor.testing import probe
 from anchor.testing.cluster import HOST, Cluster
@@ -32,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
     from pathlib import Path
 
-    from anchor.client.config.snapshot import Tree
+    from anchor.client.config.mirror import Mirror
     from anchor.testing.node import Node
 
 REPAIR_SECONDS = 15.0  # for each step of a repair; then the cluster is replaced
@@ -62,7 +61,9 @@ class ReusedCluster:
         self._ports = Ports(HOST)
         self._http_ports: list[int] = []
         self._is_shared = False
-        self._initial_keys: WeakKeyDictionary[Mirror[Any], Tree] = WeakKeyDictionary()
+        self._initial_keys: WeakKeyDictionary[Mirror[Any], ConfigSnapshot[Any]] = (
+            WeakKeyDictionary()
+        )
 
     def share(self) -> Cluster:
         """Return the cluster without emptying it. From now on, it also runs between tests."""
@@ -120,7 +121,7 @@ class ReusedCluster:
             mirror = internal.mirror_of(config)
             if mirror not in self._initial_keys:
                 _catch_up(config)
-                self._initial_keys[mirror] = tree_of(config.snapshot())
+                self._initial_keys[mirror] = config.snapshot()
 
     def _start(self) -> Cluster:
         self._http_ports = self._http_ports or [self._ports.reserve() for _ in range(self._size)]
@@ -179,11 +180,10 @@ def _catch_up(config: blocking.Config[Any]) -> None:
         config.wait_for(timeout=REPAIR_SECONDS)
 
 
-def _replace_last_valid_keys(mirror: Mirror[Any], keys: Tree) -> None:
-    """If ``validate`` has rejected the empty prefix, show these keys instead of the last test's."""
+def _replace_last_valid_keys(mirror: Mirror[Any], keys: ConfigSnapshot[Any]) -> None:
+    """If the empty prefix was rejected, show these keys instead of the last test's."""
     if rejection := mirror.rejection:
-        snapshot = ConfigSnapshot(mirror.prefix, keys, mirror.visible.revision)
-        mirror.record_check(mirror.checked, snapshot, rejection)
+        mirror.record_check(mirror.checked, keys._at(mirror.visible.revision), rejection)
 
 
 def _call(node: Node, method: str, path: str, content: object = None) -> dict[str, Any]:

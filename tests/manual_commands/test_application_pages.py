@@ -192,8 +192,10 @@ def test_python(page, shell, admin):
         eventually("it sees a change", lambda: admin.put("app/w", "1") and "app/w" in output())
     output = shell.run(page.program("client.config"))
     # The callback's thread may print in the middle of the main thread's line.
-    assert output.replace("{'flag': b'on'}", "").split() == ["b'on'", "1"]
+    assert output.replace("['flag']", "").split() == ["b'on'", "1"]
     admin.put("app/workers", "4")
+    typed = page.program("parse=Settings").replace('"common/"', '"old/"')
+    assert shell.run(typed).split() == ["4"]
     admin.put("app/workers", "0")
     assert re.search("b'4' .*must be positive", shell.run(page.program("validate=check")))
     admin.delete("app/workers")

@@ -25,6 +25,9 @@ class Secret(bytes):
 
     stored: bytes
 
+    def __repr__(self) -> str:
+        return "<secret>"
+
 
 class PlainTexts:
     """The secrets of the latest inputs by their ciphertext, so that each is decrypted only once.

@@ -1,4 +1,4 @@
-"""``client.config``: a read-only mapping of the keys below a prefix that keeps itself current.
+"""``client.config``: a read-only mapping of the keys below some prefixes that keeps itself current.
 
 Readers see immutable snapshots (``snapshot.py``) through a ``ConfigView``. The newest one is in a
 ``Mirror`` (``mirror.py``), on which the three coroutines of ``follower.py`` work concurrently:
@@ -8,7 +8,8 @@ Readers see immutable snapshots (``snapshot.py``) through a ``ConfigView``. The 
 - the third runs the application's callbacks, so that they cannot delay the other two.
 
 ``guard.py`` chooses the first snapshot, if need be from a source in ``fallback.py``. Its
-coroutine also decrypts and checks each later one before readers see it.
+coroutine also merges (``layers.py``), decrypts, validates and parses (``parsing.py``) each
+later one before readers see it.
 
 ``blocking.py`` runs them in threads, and ``aio.py`` in tasks. This package is internal.
 """

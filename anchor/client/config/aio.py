@@ -9,7 +9,7 @@ import logging
 import math
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.client.config.follower import Callbacks, Follower, Prober
+from anchor.client.config.follower import Callbacks, updaters
 from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror
 from anchor.client.core.awaitable import AsyncClosing
@@ -19,6 +19,7 @@ from anchor.client.http.fork_safety import detect_fork, reset_after_fork
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from anchor.client.config.layers import Prefixes
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.operations import Operations
 
@@ -96,7 +97,7 @@ class TaskRuntime:
         return failure
 
 
-class Config[K: (str, bytes)](ConfigView[K], AsyncClosing):
+class Config[K: (str, bytes), V = Any](ConfigView[K, V], AsyncClosing):
     """See :class:`anchor.client.Config`. Load it with ``async with`` or ``await``.
 
     Callbacks run in the event loop, and may be coroutine functions. It cannot be used after a fork.
@@ -106,16 +107,16 @@ class Config[K: (str, bytes)](ConfigView[K], AsyncClosing):
     def __init__(
         self,
         operations: Operations[Any],
-        prefix: K,
-        on_change: Callable[[ConfigUpdate[K]], object] | None,
+        prefix: Prefixes[K],
+        on_change: Callable[[ConfigUpdate[K, V]], object] | None,
         on_error: Callable[[ClientError], object] | None,
         guard: Guard[K] | None = None,
     ) -> None:
         super().__init__(operations)
-        guard = guard or Guard(prefix, None, None, None)
+        guard = guard or Guard(prefix)
         self._callbacks: Callbacks[K] = Callbacks(on_change, on_error)
         self._runtime = TaskRuntime()
-        self._mirror: Mirror[K] = Mirror(prefix, self._runtime, has_checks=guard.has_checks)
+        self._mirror: Mirror[K] = Mirror(guard.layers, self._runtime, has_checks=guard.has_checks)
         self._guard: Guard[K] = guard
         self._loading = asyncio.Lock()
         self._loop_error: ClientError | None = None
@@ -131,7 +132,7 @@ class Config[K: (str, bytes)](ConfigView[K], AsyncClosing):
 
     async def wait_for(
         self, revision: int | None = None, *, timeout: float | None = None
-    ) -> ConfigSnapshot[K]:
+    ) -> ConfigSnapshot[K, V]:
         """See :meth:`anchor.client.Config.wait_for`."""
         if self._current_mirror().error and self._loop_error:
             raise self._loop_error.with_traceback(None)
@@ -148,13 +149,12 @@ class Config[K: (str, bytes)](ConfigView[K], AsyncClosing):
 
     def _start(self) -> None:
         mirror, operations = self._mirror, self._guard.reader(self._operations)
-        follower = Follower(operations, mirror)
         self._callbacks.start_at(mirror.visible)
-        self._runtime.start("config-follower", follower.run())
-        self._runtime.start("config-prober", Prober(operations, mirror, follower).run())
+        for name, work in updaters(operations, mirror):
+            self._runtime.start(name, work())
         self._runtime.start("config-callbacks", self._callbacks.run(mirror))
         if self._guard.has_checks:
-            self._runtime.start("config-guard", self._guard.run(mirror))
+            self._runtime.start("config-guard", self._guard.run(operations, mirror))
 
     def _current_mirror(self) -> Mirror[K]:
         detect_fork()

@@ -17,7 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
-from anchor.client.config.follower import Callbacks, Follower, Prober
+from anchor.client.config.follower import Callbacks, updaters
 from anchor.client.config.guard import Guard
 from anchor.client.config.mirror import ConfigView, Mirror, sleep
 from anchor.client.core.callbacks import reject_async, synchronous
@@ -35,6 +35,7 @@ from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
 
+    from anchor.client.config.layers import Prefixes
     from anchor.client.config.snapshot import ConfigSnapshot, ConfigUpdate
     from anchor.client.core.operations import Operations
     from anchor.client.http.credentials import Credentials
@@ -46,7 +47,7 @@ CATCH_UP_SECONDS = 1.0
 _open: dict[int, Config[Any]] = {}  # by ID, because a mapping is not hashable
 
 
-class Config[K: (str, bytes)](ConfigView[K], Closing):
+class Config[K: (str, bytes), V = Any](ConfigView[K, V], Closing):
     """The keys below a prefix, kept current by background threads. Call ``close``, or use ``with``.
 
     Any thread can read it. In a forked child it keeps itself current too.
@@ -56,18 +57,18 @@ class Config[K: (str, bytes)](ConfigView[K], Closing):
         self,
         operations: Operations[Any],
         credentials: Credentials | None,
-        prefix: K,
-        on_change: Callable[[ConfigUpdate[K]], object] | None,
+        prefix: Prefixes[K],
+        on_change: Callable[[ConfigUpdate[K, V]], object] | None,
         on_error: Callable[[ClientError], object] | None,
         guard: Guard[K] | None = None,
     ) -> None:
         super().__init__(operations)
-        guard = guard or Guard(prefix, None, None, None)
+        guard = guard or Guard(prefix)
         self._credentials: Credentials | None = credentials
         reject_async(on_change, on_error)
         self._callbacks: Callbacks[K] = Callbacks(synchronous(on_change), synchronous(on_error))
         self._runtime: ThreadRuntime = ThreadRuntime(credentials)
-        self._mirror: Mirror[K] = Mirror(prefix, self._runtime, has_checks=guard.has_checks)
+        self._mirror: Mirror[K] = Mirror(guard.layers, self._runtime, has_checks=guard.has_checks)
         self._guard: Guard[K] = guard
         run_sync(guard.load(operations, self._mirror))
         self._callbacks.start_at(self._mirror.visible)
@@ -79,7 +80,7 @@ class Config[K: (str, bytes)](ConfigView[K], Closing):
 
     def wait_for(
         self, revision: int | None = None, *, timeout: float | None = None
-    ) -> ConfigSnapshot[K]:
+    ) -> ConfigSnapshot[K, V]:
         """Wait until a revision, or the result of ``put``, is visible; return the snapshot.
 
         Without a revision, wait for every write that was acknowledged before this call. Raises
@@ -126,12 +127,11 @@ class Config[K: (str, bytes)](ConfigView[K], Closing):
     def _start(self, runtime: ThreadRuntime, mirror: Mirror[K]) -> None:
         operations = self._operations.reading_through(runtime.connections, runtime.sleep)
         operations = self._guard.reader(operations)
-        follower = Follower(operations, mirror)
-        runtime.start("config-follower", follower.run)
-        runtime.start("config-prober", Prober(operations, mirror, follower).run)
+        for name, work in updaters(operations, mirror):
+            runtime.start(name, work)
         runtime.start("config-callbacks", partial(self._callbacks.run, mirror))
         if self._guard.has_checks:
-            runtime.start("config-guard", partial(self._guard.run, mirror))
+            runtime.start("config-guard", partial(self._guard.run, operations, mirror))
 
     def _continue_in_child(self) -> None:
         self._is_started = True

@@ -34,9 +34,11 @@ from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
     from anchor.client.core.operations import Operations
+    from anchor.client.entries import HistoryChange
+    from anchor.client.history.reader import Call
 
 
 MAX_VERSIONS = 1000  # that a search of the history reads
@@ -89,6 +91,13 @@ def behind_error(revision: int, delivered: int) -> NoLeader:
     )
 
 
+async def last_change(call: Call, prefixes: Iterable[bytes], revision: int) -> HistoryChange | None:
+    """Return the prefixes' last retained change up to a revision. Raises ClientError."""
+    logs = [log_reader(call, {"prefix": p}, None, revision, 1, values=False) for p in prefixes]
+    changes = [change for log in logs if (change := await log.next())]
+    return max(changes, key=lambda change: change.revision, default=None)
+
+
 async def search_history[T](
     operations: Operations[Any],
     prefixes: Sequence[bytes],
@@ -105,12 +114,7 @@ async def search_history[T](
     max_skipped = 1 if cached_revision is None else MAX_VERSIONS
     with contextlib.suppress(Refused):  # compacted
         for skipped in range(1, max_skipped + 1):
-            logs = [
-                log_reader(call, {"prefix": prefix}, None, revision, 1, values=False)
-                for prefix in prefixes
-            ]
-            changes = [change for log in logs if (change := await log.next())]
-            last = max(changes, key=lambda change: change.revision, default=None)
+            last = await last_change(call, prefixes, revision)
             if last is None or last.revision <= (cached_revision or 1):
                 break
             revision = last.revision - 1

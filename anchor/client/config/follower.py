@@ -7,23 +7,28 @@ from __future__ import annotations
 
 import logging
 import math
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
-from anchor.client.config.mirror import STEP_KEYS, sleep, tree_of
-from anchor.client.config.snapshot import EMPTY, ConfigUpdate, TreeBuilder, key_like
+from anchor.client.config.mirror import STEP_KEYS, secrets_of, sleep, tree_of
+from anchor.client.config.snapshot import EMPTY, Changes, ConfigUpdate, TreeBuilder, key_like
 from anchor.client.core.backoff import jittered
 from anchor.client.core.callbacks import check_callable
 from anchor.client.errors import ClientError, Compacted
+from anchor.client.history.reader import log_reader
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
+    from anchor.client.config.layers import Layers
     from anchor.client.config.mirror import Mirror
     from anchor.client.config.snapshot import ConfigSnapshot, Tree
     from anchor.client.core.operations import Operations
     from anchor.client.core.watch_resume import ResumingWatch
-    from anchor.client.entries import KeyPage, ListedKey
+    from anchor.client.entries import Change, HistoryChange, KeyPage, ListedKey
+
+type Work = Callable[[], Coroutine[Any, Any, None]]
 
 RETRY_SECONDS = 2.0
 """The longest pause after an error. Even a rejected token is retried: its file may be replaced."""
@@ -33,15 +38,37 @@ RELOAD_SECONDS = 0.2
 
 
 async def read_tree(
-    operations: Operations[Any], prefix: bytes, revision: int | None = None
+    operations: Operations[Any], layers: Layers[Any], revision: int | None = None
 ) -> tuple[Tree, int]:
-    """Return the keys of a prefix, and the revision of the read. Raises ClientError."""
-    reader = operations.item_reader(prefix, revision)
-    await reader.start()
+    """Return the keys of all prefixes, and the revision of the read. Raises ClientError."""
     builder = TreeBuilder(EMPTY)
-    while (entry := await reader.next()) is not None:  # it yields between pages
-        builder.put(entry.key[len(prefix) :], (entry.value, entry.mod_revision, entry.expires))
-    return builder.tree, reader.revision
+    for prefix, tag in layers.tags.items():
+        reader = operations.item_reader(prefix, revision)
+        await reader.start()
+        revision = reader.revision
+        while (entry := await reader.next()) is not None:  # it yields between pages
+            record = entry.value, entry.mod_revision, entry.expires
+            builder.put(tag + entry.key[len(prefix) :], record)
+    return builder.tree, revision or 0
+
+
+def _apply(builder: TreeBuilder, name: bytes, change: Change | HistoryChange) -> None:
+    if change.entry is None:
+        builder.delete(name)
+    else:
+        builder.put(name, (change.entry.value, change.revision, change.entry.expires))
+
+
+def updaters(operations: Operations[Any], mirror: Mirror[Any]) -> list[tuple[str, Work]]:
+    """Return the coroutine functions that keep a loaded mirror current, with their names."""
+    follower: Follower
+    if mirror.layers.is_single:
+        follower, watches = Follower(operations, mirror), []
+    else:
+        follower = LayeredFollower(operations, mirror)
+        watches = [("config-watch", partial(follower.watch, each)) for each in mirror.layers.tags]
+    prober = Prober(operations, mirror, follower)
+    return [("config-follower", follower.run), ("config-prober", prober.run), *watches]
 
 
 class Follower:
@@ -51,13 +78,13 @@ class Follower:
         self.must_reload = mirror.is_unconfirmed
         self._operations = operations
         self._mirror = mirror
-        self._watch: ResumingWatch | None = None
+        self._watches: dict[bytes, ResumingWatch] = {}
 
     async def load(self) -> None:
         """Read all keys at the current revision and publish them. Raises ClientError."""
         mirror = self._mirror
         started_at, known_revision = clock(), mirror.snapshot.revision
-        tree, revision = await read_tree(self._operations, mirror.raw_prefix)
+        tree, revision = await read_tree(self._operations, mirror.layers)
         if revision <= known_revision:
             mirror.rewind(revision, tree)
         else:
@@ -68,7 +95,11 @@ class Follower:
     def reload(self) -> None:
         """Make ``run`` drop its watch and load the keys again."""
         self.must_reload = True
-        if (watch := self._watch) is not None:
+        self._close_watches()
+        self._mirror.runtime.notify()
+
+    def _close_watches(self) -> None:
+        for watch in [*self._watches.values()]:
             watch.close()
 
     async def run(self) -> None:
@@ -90,19 +121,16 @@ class Follower:
     async def _follow(self) -> None:
         """Apply changes until ``reload`` is called. Raises ClientError."""
         mirror = self._mirror
-        self._watch = watch = self._operations.follow_prefix(
-            mirror.raw_prefix, mirror.snapshot.revision, mirror.record_error, mirror.advance
+        [prefix] = mirror.layers.tags
+        self._watches[prefix] = watch = self._operations.follow_prefix(
+            prefix, mirror.snapshot.revision, mirror.record_error, mirror.advance
         )
         try:
             await watch.start()
             builder, count = None, 0
             while not self.must_reload and (change := await watch.next()) is not None:
                 builder = builder or TreeBuilder(tree_of(mirror.snapshot))
-                key = change.key[len(mirror.raw_prefix) :]
-                if change.entry is None:
-                    builder.delete(key)
-                else:
-                    builder.put(key, (change.entry.value, change.revision, change.entry.expires))
+                _apply(builder, change.key[len(prefix) :], change)
                 if not change.more:
                     mirror.advance(change.revision, builder.tree)
                     builder = None
@@ -110,8 +138,66 @@ class Follower:
                 if count % STEP_KEYS == 0:
                     await mirror.runtime.pause()
         finally:
-            self._watch = None
+            del self._watches[prefix]
             watch.disconnect()
+
+
+class LayeredFollower(Follower):
+    """Follows several prefixes. Run ``watch`` for each of them, beside ``run``.
+
+    A watch covers one prefix, and takes seconds to say that a revision has not changed it. So the
+    watches only wake the follower, which reads the changes of all prefixes from the history.
+    """
+
+    _is_behind = False
+
+    async def load(self) -> None:
+        """Also restart the watches, which may be waiting in a history that is lost."""
+        await super().load()
+        self._close_watches()
+
+    async def watch(self, prefix: bytes) -> None:
+        """Wake the follower at each new revision, through any error, until the runtime stops."""
+        mirror = self._mirror
+        while True:
+            await mirror.runtime.wait_until(lambda: not mirror.is_unconfirmed, math.inf)
+            pause_seconds = RELOAD_SECONDS
+            self._watches[prefix] = watch = self._operations.follow_prefix(
+                prefix, mirror.snapshot.revision, mirror.record_error, self._wake
+            )
+            try:
+                await watch.start()
+                while (change := await watch.next()) is not None:
+                    self._wake(change.revision)
+            except Compacted:
+                self._wake(math.inf)
+            except ClientError as error:
+                mirror.record_error(error)
+                pause_seconds = RETRY_SECONDS
+            finally:
+                del self._watches[prefix]
+                watch.disconnect()
+            await sleep(mirror.runtime, jittered(pause_seconds))
+
+    def _wake(self, revision: float) -> None:
+        if revision > self._mirror.snapshot.revision and not self._is_behind:
+            self._is_behind = True
+            self._mirror.runtime.notify()
+
+    async def _follow(self) -> None:
+        mirror, call = self._mirror, self._operations.page_reads(None, None)
+        while not self.must_reload:
+            self._is_behind = False
+            base, builder = mirror.snapshot, None
+            revision = await self._operations.revision_at("now")
+            for prefix, tag in mirror.layers.tags.items() if revision > base.revision else ():
+                selection: dict[str, object] = {"prefix": prefix}
+                log = log_reader(call, selection, base.revision, revision, None, values=True)
+                while (change := await log.next()) is not None:  # it yields between pages
+                    builder = builder or TreeBuilder(tree_of(base))
+                    _apply(builder, tag + change.key[len(prefix) :], change)
+            mirror.advance(revision, builder.tree if builder else None)
+            await mirror.runtime.wait_until(lambda: self._is_behind or self.must_reload, math.inf)
 
 
 INTERVAL_SECONDS = 2.0
@@ -167,41 +253,49 @@ class Prober:
         mirror = self._mirror
         snapshot = mirror.snapshot
         tree = tree_of(snapshot)
-        page = await self._operations.keys(mirror.raw_prefix, limit=FEW_KEYS)
-        if self._is_other_history(page, tree, snapshot.revision):
-            self._follower.reload()
-            return
-        is_wanted = wanted_revision is not None and wanted_revision <= page.revision
-        if page.next is None or (is_wanted and mirror.snapshot.revision < page.revision):
-            if await self._matches(tree, page):
+        pages: dict[bytes, KeyPage] = {}
+        revision = 0
+        for prefix in mirror.layers.tags:
+            page = await self._operations.keys(prefix, limit=FEW_KEYS, revision=revision or None)
+            pages[prefix], revision = page, page.revision
+            if self._is_other_history(prefix, page, tree, snapshot.revision):
+                self._follower.reload()
+                return
+        is_wanted = wanted_revision is not None and wanted_revision <= revision
+        has_few_keys = all(page.next is None for page in pages.values())
+        if has_few_keys or (is_wanted and mirror.snapshot.revision < revision):
+            if await self._matches(tree, pages):
                 self._outdated = None
-                mirror.advance(page.revision, tree)
+                mirror.advance(revision, tree)
             elif self._is_stuck(tree):
                 self._follower.reload()
                 return
-        mirror.record_read(page.revision, started_at)
+        mirror.record_read(revision, started_at)
 
-    def _is_other_history(self, page: KeyPage, tree: Tree, revision: int) -> bool:
+    def _is_other_history(self, prefix: bytes, page: KeyPage, tree: Tree, revision: int) -> bool:
         """Return whether the page cannot be a later state of the tree, which is at ``revision``."""
         older = (listed for listed in page.entries if listed.mod_revision <= revision)
-        return page.revision < revision or not all(self._has(tree, listed) for listed in older)
+        return page.revision < revision or not all(self._has(tree, prefix, each) for each in older)
 
-    def _has(self, tree: Tree, listed: ListedKey) -> bool:
-        if (record := tree.get(listed.key[len(self._mirror.raw_prefix) :])) is None:
+    def _has(self, tree: Tree, prefix: bytes, listed: ListedKey) -> bool:
+        name = self._mirror.layers.tags[prefix] + listed.key[len(prefix) :]
+        if (record := tree.get(name)) is None:
             return False
         value, mod_revision, _ = record
         return (len(value), mod_revision) == (listed.size_bytes, listed.mod_revision)
 
-    async def _matches(self, tree: Tree, page: KeyPage) -> bool:
-        """Return whether the listing that starts with this page has exactly the tree's keys."""
-        prefix, revision, count = self._mirror.raw_prefix, page.revision, 0
-        while True:
-            if not all(self._has(tree, listed) for listed in page.entries):
+    async def _matches(self, tree: Tree, first_pages: dict[bytes, KeyPage]) -> bool:
+        """Return whether the listings that start with these pages have exactly the tree's keys."""
+        count, pages = 0, [*first_pages.items()]
+        while pages:
+            prefix, page = pages.pop()
+            if not all(self._has(tree, prefix, listed) for listed in page.entries):
                 return False
             count += len(page.entries)
-            if page.next is None:
-                return count == tree.size
-            page = await self._operations.keys(prefix, after=page.next, revision=revision)
+            if page.next is not None:
+                page = await self._operations.keys(prefix, after=page.next, revision=page.revision)
+                pages.append((prefix, page))
+        return count == tree.size
 
     def _is_stuck(self, tree: Tree) -> bool:
         """Record that this tree is outdated; return whether its replacement is overdue."""
@@ -273,7 +367,8 @@ class Callbacks[K: (str, bytes)]:
 
     async def _report_change(self, mirror: Mirror[K]) -> None:
         previous, current = self._reported, mirror.visible
-        changed: dict[K, bytes | None] = {}
+        changed: Changes[K] = Changes()
+        changed.secrets = secrets_of(current)
         if self._on_change is not None:
             for part in tree_of(current).changes_since(tree_of(previous)):
                 changed.update({key_like(mirror.prefix, key): part[key] for key in part})

@@ -1,4 +1,4 @@
-"""Decides which keys an application sees: ``identity``, ``validate``, ``cache``, ``consistency``.
+"""Decides which keys an application sees: the options of ``config`` that check or replace them.
 
 A configuration starts with the first of these that is available and valid:
 
@@ -6,12 +6,14 @@ A configuration starts with the first of these that is available and valid:
 2. the last valid keys in the history, as far back as ``fallback`` allows;
 3. the cache, unless the cluster denies access.
 
-Each snapshot is decrypted and validated, then cached in its stored form, and only then visible, so
-a restart never goes back.
+Each snapshot is merged, decrypted, validated and parsed, then cached in its stored form, and only
+then visible, so a restart never goes back.
 """
 
 from __future__ import annotations
 
+import contextlib
+import inspect
 import logging
 import math
 from functools import partial
@@ -20,18 +22,20 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client.config import fallback
 from anchor.client.config.follower import Follower, read_tree
-from anchor.client.config.mirror import tree_of
-from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, TreeBuilder
+from anchor.client.config.layers import Layers
+from anchor.client.config.mirror import secrets_of, tree_of
+from anchor.client.config.parsing import NestingError, invalid_fields, nested
+from anchor.client.config.snapshot import EMPTY, ConfigSnapshot, TreeBuilder, key_like
 from anchor.client.core.backoff import Delays
 from anchor.client.core.callbacks import check_callable
 from anchor.client.errors import ClientError, DecryptionError, InvalidConfig, NoLeader
-from anchor.client.http.arguments import to_bytes
-from anchor.conventions.text import is_encrypted
+from anchor.conventions.text import is_encrypted, printable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
     from os import PathLike
 
+    from anchor.client.config.layers import Prefixes
     from anchor.client.config.mirror import Mirror, Rejection
     from anchor.client.config.snapshot import Tree
     from anchor.client.core.operations import Operations
@@ -47,6 +51,17 @@ def _secrets[K: (str, bytes)](snapshot: ConfigSnapshot[K]) -> set[K]:
     return {name for name, value in snapshot.items() if is_encrypted(value)}
 
 
+def _reject_if_false(result: object) -> Awaitable[None] | None:
+    """Raise ValueError if ``validate`` has returned False, or will once it is awaited."""
+
+    async def later(pending: Awaitable[object]) -> None:
+        _reject_if_false(await pending)
+
+    if result is False:
+        raise ValueError("validate returned False")
+    return later(result) if inspect.isawaitable(result) else None
+
+
 class Decryptor:
     """Decrypts snapshots, and looks only at the keys that have changed since the previous one."""
 
@@ -57,50 +72,61 @@ class Decryptor:
     async def decrypted[K: (str, bytes)](
         self, mirror: Mirror[K], stored: ConfigSnapshot[K]
     ) -> ConfigSnapshot[K]:
-        """Return ``stored`` itself if it has no encrypted value. Raises DecryptionError."""
-        tree, secrets = tree_of(stored), self._last[1].copy()
+        """Return the merged keys with their plain texts. Raises DecryptionError."""
+        tree = await mirror.layers.merged(tree_of(stored), mirror.runtime)
+        secrets = self._last[1].copy()
         for part in tree.changes_since(self._last[0]):
             for name, value in part.items():
                 secrets.pop(name, None)
                 if value and is_encrypted(value):
                     from anchor.client.encryption import decrypt_fully  # noqa: PLC0415 - rare
 
-                    work = partial(decrypt_fully, mirror.raw_prefix + name, value, self._identity)
+                    key = [*mirror.layers.tags][mirror.layers.rank_of(tree_of(stored), name)] + name
+                    work = partial(decrypt_fully, key, value, self._identity)
                     secrets[name] = await mirror.runtime.run_blocking(work)
             await mirror.runtime.pause()
         self._last = tree, secrets
         if not secrets:
-            return stored
+            return ConfigSnapshot(mirror.prefix, tree, stored.revision)
         builder = TreeBuilder(tree)
         for name, plain in secrets.items():
             builder.put(name, (plain, stored.revision, False))
-        return ConfigSnapshot(mirror.prefix, builder.tree, stored.revision)
+        return ConfigSnapshot(mirror.prefix, builder.tree, stored.revision, frozenset(secrets))
 
 
 class Guard[K: (str, bytes)]:
     """Call ``load``, and then ``run`` if ``has_checks``. A fault of the cache is only a warning."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the options of ``config``
         self,
-        prefix: K,
-        validate: Callable[[ConfigSnapshot[K]], object] | None,
-        cache: str | PathLike[str] | None,
-        consistency: str | None,
+        prefix: Prefixes[K],
         decryptor: Decryptor | None = None,
+        *,
+        validate: Callable[[ConfigSnapshot[K]], object] | None = None,
+        parse: Callable[[dict[str, Any]], object] | None = None,
+        cache: str | PathLike[str] | None = None,
+        consistency: str | None = None,
     ) -> None:
+        """Without a ``decryptor``, the keys of a single prefix are passed on as they are stored."""
         check_callable(validate, "validate")
+        check_callable(parse, "parse")
+        if inspect.iscoroutinefunction(parse):
+            raise TypeError("parse must be a plain function, not async def")
         if consistency not in {None, "linearizable", "lease", "stale"}:
             raise ValueError(f"consistency must be linearizable, lease or stale: {consistency!r}")
-        self.prefix: K = prefix
-        self.has_checks = validate is not None or cache is not None or decryptor is not None
+        self.layers: Layers[K] = Layers(prefix)
+        self.prefix: K = self.layers.label
+        if parse is not None and any(each[-1:] not in b"/" for each in self.layers.tags):
+            raise ValueError(f"with parse, each prefix must end with a slash: {self.prefix!r}")
+        self.has_checks = decryptor is not None
+        self._parse = parse
         self._decryptor = decryptor
         self._validate: Callable[[ConfigSnapshot[K]], object] | None = validate
         self._consistency = consistency
         self._unsaved: ConfigSnapshot[K] | None = None  # after a failed write of the cache
         self._cache = None
         if cache is not None:
-            prefixes = [to_bytes(prefix, "prefix")]
-            self._cache = fallback.CacheFile(Path(cache).absolute(), prefixes, "keys")
+            self._cache = fallback.CacheFile(Path(cache).absolute(), [*self.layers.tags], "keys")
 
     def reader(self, operations: Operations[Any]) -> Operations[Any]:
         """Return the operations for reads from a quorum."""
@@ -135,7 +161,7 @@ class Guard[K: (str, bytes)]:
                 mirror.start_unconfirmed(cached.revision, tree_of(cached), error)
                 mirror.record_check(cached, visible, None)
 
-    async def run(self, mirror: Mirror[K]) -> None:
+    async def run(self, operations: Operations[Any], mirror: Mirror[K]) -> None:
         """Check the newest snapshot whenever the keys change, until the runtime stops.
 
         Rejected keys are checked again, because the identity or another file may arrive late.
@@ -159,6 +185,7 @@ class Guard[K: (str, bytes)]:
                 await self._save(mirror, snapshot)
                 mirror.record_check(snapshot, visible, None)
             elif is_new:  # A rejection is reported once.
+                await self._locate(operations, rejection, snapshot, mirror.visible.revision)
                 mirror.record_check(snapshot, mirror.visible, rejection)
 
     async def _load_newest(
@@ -170,7 +197,7 @@ class Guard[K: (str, bytes)]:
             if revision < delivered:
                 raise fallback.behind_error(revision, delivered)
             operations = operations.with_consistency("stale")
-            tree, _ = await read_tree(operations, mirror.raw_prefix, revision)
+            tree, _ = await read_tree(operations, self.layers, revision)
             reason = NoLeader(fallback.FROM_SURVIVOR.format(revision))
             mirror.start_unconfirmed(revision, tree, reason)
         else:
@@ -185,10 +212,11 @@ class Guard[K: (str, bytes)]:
         visible, rejection = await self._check(mirror, newest)
 
         async def read_valid(revision: int) -> tuple[ConfigSnapshot[K], ConfigSnapshot[K]] | None:
-            tree, _ = await read_tree(operations, mirror.raw_prefix, revision)
+            tree, _ = await read_tree(operations, self.layers, revision)
             keys = ConfigSnapshot(self.prefix, tree, revision)
-            if not keys:  # The program would run on its defaults.
-                return None
+            used, needed = (self.layers.split(each).keys() for each in (tree, tree_of(newest)))
+            if not (used and used >= needed):
+                return None  # The program would run on its defaults, or on another prefix alone.
             if isinstance(rejection, DecryptionError) and not _secrets(newest) <= _secrets(keys):
                 return None  # The program would start without its password.
             plain, failure = await self._check(mirror, keys)
@@ -196,11 +224,14 @@ class Guard[K: (str, bytes)]:
 
         if rejection:
             found = await fallback.search_history(
-                operations, [mirror.raw_prefix], newest.revision, oldest, read_valid
+                operations, [*self.layers.tags], newest.revision, oldest, read_valid
             )
             if found is None:
+                cached = 0 if oldest in {None, math.inf} else int(oldest or 0)
+                await self._locate(operations, rejection, newest, cached)
                 raise rejection
             (valid, visible), description = found
+            await self._locate(operations, rejection, newest, valid.revision)
             _log.warning(_STARTS_WITH, self.prefix, description, rejection)
         await self._save(mirror, valid)
         mirror.record_check(newest, visible, rejection)
@@ -214,14 +245,51 @@ class Guard[K: (str, bytes)]:
         except DecryptionError as error:
             error.revision = stored.revision
             return mirror.visible, error
-        if self._validate is None:
-            return plain, None
-        if (failure := await mirror.runtime.call(self._validate, plain)) is None:
-            return plain, None
+        tree, secrets, values = tree_of(plain), secrets_of(plain), []
+        failure: BaseException | None = None
+        if (validate := self._validate) is not None:
+            failure = await mirror.runtime.call(
+                lambda keys: _reject_if_false(validate(keys)), plain
+            )
+        if failure is None and (parse := self._parse) is not None:
+            rank = partial(self.layers.rank_of, tree_of(stored))
+            try:
+                fields = await mirror.runtime.run_blocking(partial(nested, tree, rank))
+                failure = await mirror.runtime.call(lambda each: values.append(parse(each)), fields)
+            except (NestingError, RecursionError) as error:
+                failure = error
+        if failure is None:
+            return ConfigSnapshot(self.prefix, tree, stored.revision, secrets, *values), None
         if isinstance(failure, KeyboardInterrupt):
             raise failure
-        has_secrets = plain is not stored
-        return mirror.visible, InvalidConfig(stored.revision, failure, has_secrets=has_secrets)
+        has_secrets = bool(secrets) and not isinstance(failure, NestingError)
+        names = invalid_fields(failure, tree)
+        rejection = InvalidConfig(stored.revision, failure, has_secrets=has_secrets, fields=names)
+        return mirror.visible, rejection
+
+    async def _locate(
+        self,
+        operations: Operations[Any],
+        rejection: Rejection,
+        stored: ConfigSnapshot[K],
+        accepted: int,
+    ) -> None:
+        """Point a rejection to the prefixes' writes. Later revisions may be of other keys."""
+        last = max((record[1] for _, record in tree_of(stored).records()), default=0)
+        if last < stored.revision:  # Only the history has the revision of a deletion.
+            call = operations.page_reads(None, fallback.RESPONSE_SECONDS)
+            with contextlib.suppress(ClientError):
+                if change := await fallback.last_change(call, self.layers.tags, stored.revision):
+                    last = change.revision
+        if accepted >= stored.revision:  # It is from before a restore.
+            accepted = 0
+        rejection.revision = last if last > accepted else stored.revision
+        if isinstance(rejection, InvalidConfig):
+            rejection.accepted_revision = accepted
+            since = f" --since {accepted}" if accepted else ""
+            names = (printable(key_like("", each)) or "''" for each in self.layers.tags)
+            commands = " and ".join(f"`anchor.pyz log {name}{since}`" for name in names)
+            rejection._name_writes(commands)  # noqa: SLF001 - not for applications
 
     async def _read_cache(self, mirror: Mirror[K]) -> ConfigSnapshot[K] | None:
         if self._cache is None:

@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 from anchor.client.clock import clock
 from anchor.client.config.snapshot import EMPTY, ConfigSnapshot
 from anchor.client.errors import BadCredentials, ConfigTimeout
-from anchor.client.http.arguments import check_seconds, to_bytes, to_revision
+from anchor.client.http.arguments import check_seconds, to_revision
 from anchor.client.http.responses import is_transient
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
+    from collections.abc import Callable, Container, ItemsView, Iterator, KeysView, ValuesView
 
+    from anchor.client.config.layers import Layers
     from anchor.client.config.snapshot import Tree
     from anchor.client.core.operations import Operations
     from anchor.client.errors import ClientError, DecryptionError, InvalidConfig
@@ -37,10 +38,10 @@ MAX_PENDING_READS = 64
 class Mirror[K: (str, bytes)]:
     """The state that the coroutines of a configuration share with its readers; thread-safe."""
 
-    def __init__(self, prefix: K, runtime: Runtime, *, has_checks: bool = False) -> None:
-        self.prefix: K = prefix
-        self.raw_prefix = to_bytes(prefix, "prefix")
-        self.snapshot: ConfigSnapshot[K] = ConfigSnapshot(prefix, EMPTY, 0)
+    def __init__(self, layers: Layers[K], runtime: Runtime, *, has_checks: bool = False) -> None:
+        self.layers: Layers[K] = layers
+        self.prefix: K = layers.label
+        self.snapshot: ConfigSnapshot[K] = ConfigSnapshot(self.prefix, EMPTY, 0)
         self.checked: ConfigSnapshot[K] = self.snapshot  # the newest that was accepted or rejected
         self.visible: ConfigSnapshot[K] = self.snapshot  # the newest that was accepted, decrypted
         self.rejection: Rejection | None = None  # of ``checked``
@@ -56,7 +57,7 @@ class Mirror[K: (str, bytes)]:
 
     def copy(self, runtime: Runtime) -> Mirror[K]:
         """Return a mirror with the same data, without taking a lock."""
-        mirror = Mirror(self.prefix, runtime, has_checks=self._has_checks)
+        mirror = Mirror(self.layers, runtime, has_checks=self._has_checks)
         mirror.is_unconfirmed = self.is_unconfirmed
         mirror.confirmed_at, mirror.error = self.confirmed_at, self.error
         mirror.checked, mirror.rejection = self.checked, self.rejection
@@ -123,8 +124,8 @@ class Mirror[K: (str, bytes)]:
         """Pass the newest snapshot on to readers, unless its keys have yet to be checked."""
         if not self._has_checks or tree_of(self.snapshot) is tree_of(self.checked):
             if self.rejection is None:
-                tree = tree_of(self.visible if self._has_checks else self.snapshot)
-                self.visible = ConfigSnapshot(self.prefix, tree, self.snapshot.revision)
+                accepted = self.visible if self._has_checks else self.snapshot
+                self.visible = accepted._at(self.snapshot.revision)  # noqa: SLF001 - not for applications
             self.checked = self.snapshot
         self._confirm()
 
@@ -197,6 +198,11 @@ def tree_of[K: (str, bytes)](snapshot: ConfigSnapshot[K]) -> Tree:
     return snapshot._tree  # noqa: SLF001 - see the docstring
 
 
+def secrets_of[K: (str, bytes)](snapshot: ConfigSnapshot[K]) -> Container[object]:
+    """Return the names, as bytes, of the values of a snapshot that were decrypted."""
+    return snapshot._secrets  # noqa: SLF001 - not for applications
+
+
 def _is_permanent(error: ClientError) -> bool:
     return isinstance(error, BadCredentials) or not is_transient(error)
 
@@ -247,7 +253,7 @@ def _calling_instruction() -> object:
     return frame and (id(frame), frame.f_code, frame.f_lasti)
 
 
-class ConfigView[K: (str, bytes)](Mapping[K, bytes]):
+class ConfigView[K: (str, bytes), V = Any](Mapping[K, bytes]):
     """A mapping that reads from the newest snapshot of a mirror. Reading never waits."""
 
     _mirror: Mirror[K]
@@ -262,9 +268,14 @@ class ConfigView[K: (str, bytes)](Mapping[K, bytes]):
     def _current_mirror(self) -> Mirror[K]:
         return self._mirror
 
-    def snapshot(self) -> ConfigSnapshot[K]:
+    def snapshot(self) -> ConfigSnapshot[K, V]:
         """Return the current keys and values as a mapping that never changes. Nothing is copied."""
         return self._current_mirror().visible
+
+    @property
+    def value(self) -> V:
+        """What ``parse`` has returned for the current snapshot, or None without ``parse``."""
+        return self.snapshot().value
 
     @property
     def revision(self) -> int:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Container, Iterator
 
 
 def key_like[K: (str, bytes)](prefix: K, key: bytes) -> K:
@@ -18,18 +18,35 @@ def key_like[K: (str, bytes)](prefix: K, key: bytes) -> K:
     return key
 
 
-class ConfigSnapshot[K: (str, bytes)](Mapping[K, bytes]):
+class ConfigSnapshot[K: (str, bytes), V = Any](Mapping[K, bytes]):
     """The keys below a prefix at one revision, in key order. It never changes.
 
     Lookups accept ``str`` and ``bytes``. Iteration yields keys in the type of the prefix.
     """
 
-    __slots__ = ("_prefix", "_revision", "_tree")
+    __slots__ = ("_prefix", "_revision", "_secrets", "_tree", "_value")
 
-    def __init__(self, prefix: K, tree: Tree, revision: int) -> None:
+    def __init__(
+        self,
+        prefix: K,
+        tree: Tree,
+        revision: int,
+        secrets: Container[object] = (),
+        value: Any = None,  # noqa: ANN401 - a V, once ``parse`` has run
+    ) -> None:
         self._prefix: K = prefix
         self._tree = tree
         self._revision = revision
+        self._secrets = secrets  # the names of the values that were decrypted
+        self._value: V = value
+
+    def _at(self, revision: int) -> ConfigSnapshot[K, V]:
+        return ConfigSnapshot(self._prefix, self._tree, revision, self._secrets, self._value)
+
+    @property
+    def value(self) -> V:
+        """What ``parse`` has returned for these keys, or None without ``parse``."""
+        return self._value
 
     @property
     def revision(self) -> int:
@@ -65,15 +82,25 @@ def _encoded(key: object) -> object:
         return key
 
 
+class Changes[K: (str, bytes)](dict[K, bytes | None]):
+    """The ``changed`` of an update. Printing it shows no decrypted value."""
+
+    secrets: Container[object] = ()
+
+    def __repr__(self) -> str:
+        shown = ("<secret>" if _encoded(key) in self.secrets else repr(self[key]) for key in self)
+        return "{" + ", ".join(map("{!r}: {}".format, self, shown)) + "}"
+
+
 @dataclass(frozen=True)
-class ConfigUpdate[K: (str, bytes)]:
+class ConfigUpdate[K: (str, bytes), V = Any]:
     """The argument of ``on_change``: the step from ``previous`` to ``current``.
 
     ``changed`` has the new value of each key that differs, or None if the key was deleted.
     """
 
-    previous: ConfigSnapshot[K]
-    current: ConfigSnapshot[K]
+    previous: ConfigSnapshot[K, V]
+    current: ConfigSnapshot[K, V]
     changed: Mapping[K, bytes | None]
 
 
@@ -104,6 +131,11 @@ class Tree:
     def __iter__(self) -> Iterator[bytes]:
         for leaf in self.leaves:
             yield from sorted(leaf)
+
+    def records(self) -> Iterator[tuple[bytes, Record]]:
+        """Yield the keys with their records, in key order."""
+        for leaf in self.leaves:
+            yield from sorted(leaf.items())
 
     def changes_since(self, old: Tree) -> Iterator[dict[bytes, bytes | None]]:
         """Yield the values that differ from ``old``, one leaf at a time. None means deleted."""

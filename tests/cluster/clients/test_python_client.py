@@ -236,19 +236,20 @@ def test_example_leader_is_succeeded_by_one_with_a_higher_token(cluster: Cluster
 
 
 @pytest.mark.blocking
-def test_example_feeds_pydantic_settings(cluster: Cluster, monkeypatch) -> None:
-    monkeypatch.setenv("APP_DATABASE", '{"port": 1}')
+def test_example_feeds_pydantic(cluster: Cluster) -> None:
     address = endpoints(cluster)
-    with Client(address) as client, Program("live_settings.py", address, "live/") as program:
-        program.wait_for_line(
-            '{"workers":1,"features":[],"database":{"host":"localhost","port":1}}'
-        )
+    with (
+        Client(address) as client,
+        Program("live_settings.py", address, "live/", "override/") as program,
+    ):
+        program.wait_for_line('{"workers":1,"features":[],"database":{"host":"localhost"')
+        client.put("override/database/port", "1")
         client.put("live/logo", b"\xff")
         values = {"workers": "4", "features": '["a"]', "database/host": "db", "database/port": "2"}
         client.txn(then=[Key(f"live/{name}").put(value) for name, value in values.items()])
         program.wait_for_line('{"workers":4,"features":["a"],"database":{"host":"db","port":1}}')
         client.put("live/workers", "many")
-        program.wait_for_line("ignoring invalid settings: 1 validation error")
+        assert "ValidationError in workers" in program.wait_for_line("keeping the settings: ")
         client.delete("live/workers")
         program.wait_for_line('{"workers":1,"features":["a"]')
 
