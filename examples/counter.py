@@ -25,9 +25,9 @@ def increment(client: Client, key: str) -> int:
     """
     while True:
         entry = client.entry(key)
-        count, mod_index = (int(entry.value), entry.mod_index) if entry else (0, 0)
+        count = int(entry.value) if entry else 0
         try:
-            client.put_if(key, str(count + 1), mod_index)
+            client.put_if(key, str(count + 1), entry)
         except PreconditionFailed:
             continue  # another client won; read again
         return count + 1

@@ -114,7 +114,7 @@ def test_put_and_lock(trips):
                 pass
 
     first_put = ["POST /sessions W", "PUT /kv W", *trips.discovery]
-    lock = ["POST /sessions W", "POST /txn W", trips.close]
+    lock = ["POST /sessions W", "POST /txn W", "GET /kv R", trips.close]
     expected = [*first_put, "PUT /kv W", *lock, trips.close]
     blocking()
     assert trips.take() == expected

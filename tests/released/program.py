@@ -105,7 +105,7 @@ def use_history(client: RecordingClient, endpoint: str) -> None:
         key=None, prefix="h/", since=revision, previous=True, on_lost=None, on_quiet=None
     ) as watch:
         results[-1] = ("watch", [next(watch) for _ in range(4)])
-    client.see_that_it_works(endpoint=endpoint)
+    client.ping(endpoint=endpoint)
     client.why_not_ready(endpoint=endpoint, timeout=TIMEOUT)
     client.administer(method="POST", path="/users/app", content={}, timeout=TIMEOUT)
 

@@ -40,7 +40,7 @@ class KeyWatch:
         self, client: Client, key: bytes, since: int, on_change: Callable[[], object]
     ) -> None:
         """Raises ClientError."""
-        self._watch: Watch = client.watch(key, since=since)
+        self._watch: Watch = client.watch(key=key, since=since)
         self._has_ended = False
         threading.Thread(target=self._run, args=(on_change,), daemon=True, name="watch").start()
 

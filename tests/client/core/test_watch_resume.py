@@ -227,7 +227,7 @@ def test_on_quiet_gets_progress_revisions_in_order_with_the_changes() -> None:
     assert events == [3, b"k", 7, b"k"]
 
 
-def test_begin_anew_waits_out_an_outage_and_does_not_reopen_a_closed_watch(
+def test_restart_waits_out_an_outage_and_does_not_reopen_a_closed_watch(
     virtual_sleep: RecordedSleep,
 ) -> None:
     lost: list[float] = []

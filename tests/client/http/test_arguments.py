@@ -78,8 +78,8 @@ OTHER_MISTAKES = [
     ("an element of lines must be", lambda client: client.load([{"key": "k"}])),
     ("an element of value must be", lambda client: client.put("k", iter([1]))),
     ("since must be an int, not bool", lambda client: client.watch("k", since=True)),
-    ("mod_index must be an int, not None", lambda client: client.put_if("k", "v", None)),
-    ("mod_index must be an int, not bytes", lambda client: client.delete_if("k", b"old")),
+    ("entry or an int, not None", lambda client: client.delete_if("k", None)),
+    ("entry or an int, not bytes", lambda client: client.delete_if("k", b"old")),
     ("only to str or bytes", lambda _: Key("k").value == 5),
     ("then must be a list", lambda client: client.txn(then=Key("k").put("v"))),
     ("an element of if_ must be", lambda client: client.txn(if_=[True])),
@@ -122,6 +122,15 @@ def test_application_test_can_patch_the_timeouts_of_an_asyncio_client(closed_end
     with mock.patch.multiple(client, timeout=1, patience=1):
         assert (client.timeout, client.patience) == (1, 1)
     assert (client.timeout, client.patience) == (3, 2)
+
+
+def test_a_positional_name_that_looks_like_a_prefix_is_not_watched(closed_endpoint):
+    with Client(closed_endpoint) as client:
+        for name in ("app/", b"app/"):
+            with pytest.raises(ValueError, match=r"prefix=b?'app/'.*key=b?'app/'"):
+                client.watch(name)
+        with pytest.raises(ValueError, match="either a key or a prefix"):
+            client.watch("a", key="b")
 
 
 def test_nan_is_not_a_duration(closed_endpoint):

@@ -190,7 +190,7 @@ def test_a_new_client_waits_for_an_empty_file(secret, monkeypatch):
 
 
 def test_a_revoked_token_fails(secret, monkeypatch):
-    with secret.client() as client, client.watch(secret.prefix) as watch:
+    with secret.client() as client, client.watch(prefix=secret.prefix) as watch:
         secret.revoke(secret.token)
         for call in (lambda: client.put(secret.prefix, "1"), lambda: next(watch)):
             with pytest.raises(Refused, match="unauthenticated"):

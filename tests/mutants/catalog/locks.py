@@ -68,7 +68,7 @@ LOCKS = (
         "client/core/lock_protocol.py",
         "self._seconds_until(GRACE_FRACTION)",
         "self._seconds_until(self._limit * GRACE_FRACTION)",
-        Simulated(replace(plans.SEMAPHORE_CONTENTION, seed=27), "more holders than the limit"),
+        Simulated(replace(plans.SEMAPHORE_CONTENTION, seed=3), "more holders than the limit"),
     ),
     Mutant(
         "release-trusts-the-last-renewal",

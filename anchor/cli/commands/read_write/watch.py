@@ -90,7 +90,7 @@ def _open_watch(
     key = os.fsencode(name)
     if "--prefix" in plan.switches:
         return client.watch(prefix=key, since=since, on_lost=report_disconnect, on_quiet=on_quiet)
-    return client.watch(key, since=since, on_lost=report_disconnect, on_quiet=on_quiet)
+    return client.watch(key=key, since=since, on_lost=report_disconnect, on_quiet=on_quiet)
 
 
 def _print_progress(revision: int) -> None:

@@ -13,7 +13,7 @@ import pytest
 
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
-from anchor.client import Client
+from anchor.client import Client, LockLost
 from tests.support.cli.processes import COMMAND, environment, run
 from tests.support.cluster import forking
 from tests.support.cluster.processes import Cluster, is_running, running_cluster
@@ -149,6 +149,7 @@ def test_elect_survives_an_outage_but_fails_if_the_cluster_is_unreachable_at_sta
     )
     with (
         Client(endpoint) as client,
+        pytest.raises(LockLost),  # The test breaks it.
         client.lock("patient", ttl=60),
         start(*arguments, "echo", "in") as process,
     ):
