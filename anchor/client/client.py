@@ -165,6 +165,7 @@ class Client(Closing):
         prefix: K | list[K] | tuple[K, ...],
         *,
         parse: Callable[[dict[str, Any]], V] | None = None,
+        report: str | None = None,
         on_change: Callable[[ConfigUpdate[K, V]], object] | None = None,
         on_error: Callable[[ClientError], object] | None = None,
         validate: Callable[[ConfigSnapshot[K]], object] | None = None,
@@ -184,6 +185,9 @@ class Client(Closing):
         False. The file ``cache`` keeps the last good one for a start during an outage. With
         ``consistency="stale"``, the first keys come from a single node if there is no quorum.
 
+        ``report`` names a rollout, such as ``rollouts/shop``, in which this process records what it
+        has accepted or rejected. A failure to do so is only logged.
+
         Encrypted values are decrypted with the file ``identity``, or that in ``ANCHOR_IDENTITY``.
         If that fails, the error is a DecryptionError, and the snapshot never becomes visible.
         """
@@ -193,6 +197,7 @@ class Client(Closing):
             Decryptor(identity),
             validate=validate,
             parse=parse,
+            report=report,
             cache=cache,
             consistency=consistency,
         )

@@ -149,9 +149,11 @@ class Snapshot(NamedTuple):
         return cause
 
     def _render_failure[Change: _Change](self, host: Status, history: History[Change]) -> Attempt:
-        """Describe keys that a host cannot render, and with which it thus makes no attempt."""
+        """Describe keys that a host cannot render or parse, and for which it names no attempt."""
         proven = (each for each in history.proven() if each.prefixes.keys() == host.prefixes.keys())
-        earlier = (each for each in proven if not agree(each.prefixes, host.prefixes))
+        earlier = [each for each in proven if not agree(each.prefixes, host.prefixes)]
+        if host.machine:  # What has worked for other programs proves nothing for an application.
+            earlier = []
         good = max(earlier, key=lambda each: each.revision, default=Version(revision=host.revision))
         has_applied_them = host.revision and host.revision == host.version
         return Attempt(
@@ -186,7 +188,7 @@ class Snapshot(NamedTuple):
 
 def log_hint(host: str) -> str:
     """Say where a command's output is. No record has it, because it may quote a secret."""
-    return f"For the output of its command, read the log of sync or exec on {host}."
+    return f"For details, read the log of sync, exec or the application on {host}."
 
 
 def _with_writes[Change: _Change](cause: Cause[Change], history: History[Change]) -> Cause[Change]:

@@ -91,7 +91,9 @@ def _rollouts(search: _Search) -> Iterator[_Problem]:
         ("paused", WARN, "paused"),
         ("broken", WARN, "degraded"),
     ):
-        yield from (_Problem(result, each["name"], state) for each in search.get(field, ()))
+        for each in search.get(field, ()):
+            place = f" on {each['host'].partition(':')[0]}" if "host" in each else ""
+            yield _Problem(result, each["name"] + place, state)
 
 
 def _jobs(search: _Search) -> Iterator[_Problem]:

@@ -29,7 +29,7 @@ def test_each_write_since_the_good_keys_is_linked(tabs, cluster, client, start_h
     notes = page.locator(".rollouts-notes")
     expect(notes.get_by_role("link")).to_have_text([f"revision {bad}", f"revision {innocent}"])
     expect(notes).to_contain_text(MARKUP)
-    expect(notes).to_contain_text("read the log of sync or exec on")
+    expect(notes).to_contain_text("read the log of sync, exec or the application on")
     change = expect_states(page, node, name, ["failed"])["change"]
     assert (change["first_revision"], change["revision"]) == (bad, innocent)
     revert, retry = (shlex.split(each)[1:] for each in notes.locator("code").all_inner_texts())

@@ -41,6 +41,10 @@ def jobs(*states):
             {"rollouts": {"failed": named("b", "a\n"), "paused": named("c")}},
             ("fail", "2 rollouts failed", "a\\n and b"),
         ),
+        (
+            {"rollouts": {"failed": [{"name": "a", "host": "web1:/etc/shop.yaml"}]}},
+            ("fail", "1 rollout failed", "a on web1"),
+        ),
         ({"rollouts": {"paused": named("a", "a")}}, ("warn", "1 rollout paused", "a")),
         ({"rollouts": {"broken": named("a")}}, ("warn", "1 rollout degraded", "a")),
         (jobs("overdue"), ("fail", "1 job overdue", "j0")),

@@ -196,6 +196,12 @@ def test_python(page, shell, admin):
     admin.put("app/workers", "4")
     typed = page.program("parse=Settings").replace('"common/"', '"old/"')
     assert shell.run(typed).split() == ["4"]
+    shell.log_in_with("app", "rollouts/shop/")
+    reporting = typed.replace("validate)", 'validate, report="rollouts/shop")')
+    with shell.running(
+        reporting.replace("print(live.value.workers)", "__import__('signal').pause()")
+    ):
+        assert "current" in page.run("rollout rollouts/shop", {"--min-hosts 2": "--min-hosts 1"})
     admin.put("app/workers", "0")
     assert re.search("b'4' .*must be positive", shell.run(page.program("validate=check")))
     admin.delete("app/workers")

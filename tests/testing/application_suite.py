@@ -62,3 +62,18 @@ def test_starts_with_the_initial_values_if_a_key_is_required(validated, anchor_n
     client.put("strict/host", "own")
     assert dict(validated.wait_for()) == {"host": b"own", "flag": b"on"}
     getattr(anchor_node, action)()
+
+
+@pytest.fixture(scope="session")
+def parsed(client):
+    client.put("common/pool", "1")
+    options = {"parse": lambda keys: int(keys["pool"]), "report": "rollouts/own"}
+    with client.config(["common/", "own/"], **options) as config:
+        yield config
+
+
+@pytest.mark.parametrize("action", ["logs", "close", "client"])
+def test_starts_with_the_initial_value_of_parse(parsed, anchor_node, action):
+    assert parsed.value == 1
+    assert parsed.wait_for(anchor_node.client().put("own/pool", "2")).value == 2
+    getattr(anchor_node, action)()

@@ -39,7 +39,7 @@ def test_each_test_is_isolated_from_earlier_ones_and_from_the_environment(tmp_pa
 def test_a_configuration_for_the_whole_session_sees_the_values_of_each_test(tmp_path):
     suite = Path(__file__).with_name("application_suite.py")
     (tmp_path / "test_it.py").write_text(suite.read_text())
-    assert "10 passed" in output_of(python(tmp_path, *PYTEST))
+    assert "13 passed" in output_of(python(tmp_path, *PYTEST))
     assert not list((tmp_path / "tmp").glob("anchor-*"))
 
 

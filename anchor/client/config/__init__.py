@@ -9,7 +9,7 @@ Readers see immutable snapshots (``snapshot.py``) through a ``ConfigView``. The 
 
 ``guard.py`` chooses the first snapshot, if need be from a source in ``fallback.py``. Its
 coroutine also merges (``layers.py``), decrypts, validates and parses (``parsing.py``) each
-later one before readers see it.
+later one before readers see it. ``report.py`` records the results for ``rollout``.
 
 ``blocking.py`` runs them in threads, and ``aio.py`` in tasks. This package is internal.
 """

@@ -146,6 +146,8 @@ class Config[K: (str, bytes), V = Any](ConfigView[K, V], AsyncClosing):
         self._mirror.is_closed = True
         self._runtime.notify()
         await self._runtime.stop()
+        if reporter := self._guard.reporter:
+            await reporter.close(self._operations)
 
     def _start(self) -> None:
         mirror, operations = self._mirror, self._guard.reader(self._operations)
@@ -155,6 +157,8 @@ class Config[K: (str, bytes), V = Any](ConfigView[K, V], AsyncClosing):
         self._runtime.start("config-callbacks", self._callbacks.run(mirror))
         if self._guard.has_checks:
             self._runtime.start("config-guard", self._guard.run(operations, mirror))
+        if reporter := self._guard.reporter:
+            self._runtime.start("config-reporter", reporter.run(operations, mirror))
 
     def _current_mirror(self) -> Mirror[K]:
         detect_fork()

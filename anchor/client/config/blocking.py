@@ -100,6 +100,8 @@ class Config[K: (str, bytes), V = Any](ConfigView[K, V], Closing):
         self._is_deferred = False
         self._mirror.is_closed = True
         self._runtime.stop()
+        if reporter := self._guard.reporter:
+            run_sync(reporter.close(self._operations))
 
     def _current_mirror(self) -> Mirror[K]:
         if self._is_deferred and not is_uwsgi_parent():
@@ -132,6 +134,8 @@ class Config[K: (str, bytes), V = Any](ConfigView[K, V], Closing):
         runtime.start("config-callbacks", partial(self._callbacks.run, mirror))
         if self._guard.has_checks:
             runtime.start("config-guard", partial(self._guard.run, operations, mirror))
+        if reporter := self._guard.reporter:
+            runtime.start("config-reporter", partial(reporter.run, operations, mirror))
 
     def _continue_in_child(self) -> None:
         self._is_started = True

@@ -106,6 +106,7 @@ class Guard[K: (str, bytes)]:
         parse: Callable[[dict[str, Any]], object] | None = None,
         cache: str | PathLike[str] | None = None,
         consistency: str | None = None,
+        report: str | None = None,
     ) -> None:
         """Without a ``decryptor``, the keys of a single prefix are passed on as they are stored."""
         check_callable(validate, "validate")
@@ -119,6 +120,11 @@ class Guard[K: (str, bytes)]:
         if parse is not None and any(each[-1:] not in b"/" for each in self.layers.tags):
             raise ValueError(f"with parse, each prefix must end with a slash: {self.prefix!r}")
         self.has_checks = decryptor is not None
+        self.reporter = None
+        if report is not None:
+            from anchor.client.config.report import Reporter  # noqa: PLC0415 - slow to import
+
+            self.reporter = Reporter(report, self.layers)
         self._parse = parse
         self._decryptor = decryptor
         self._validate: Callable[[ConfigSnapshot[K]], object] | None = validate
@@ -153,6 +159,8 @@ class Guard[K: (str, bytes)]:
             await self._accept_first(source, mirror, oldest)
         except ClientError as error:
             if self._cache is None or cached is None or fallback.is_denied(error):
+                if self.reporter and isinstance(error, InvalidConfig | DecryptionError):
+                    await self.reporter.record_start(operations, mirror.snapshot, 0, error)
                 raise
             _log.warning(_STARTS_WITH, self.prefix, self._cache.describe(delivered), error)
             if isinstance(error, InvalidConfig | DecryptionError):
@@ -160,6 +168,9 @@ class Guard[K: (str, bytes)]:
             else:
                 mirror.start_unconfirmed(cached.revision, tree_of(cached), error)
                 mirror.record_check(cached, visible, None)
+        if self.reporter and mirror.rejection and not mirror.is_unconfirmed:
+            accepted = mirror.visible.revision
+            await self.reporter.record_start(operations, mirror.checked, accepted, mirror.rejection)
 
     async def run(self, operations: Operations[Any], mirror: Mirror[K]) -> None:
         """Check the newest snapshot whenever the keys change, until the runtime stops.

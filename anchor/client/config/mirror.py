@@ -98,6 +98,11 @@ class Mirror[K: (str, bytes)]:
             self._expose()
         self.runtime.notify()
 
+    def last_check(self) -> tuple[ConfigSnapshot[K], int, Rejection | None]:
+        """Return ``checked``, the last revision that was accepted, and ``rejection``."""
+        with self._lock:
+            return self.checked, self.visible.revision, self.rejection
+
     def record_read(self, revision: int, started_at: float) -> None:
         """Record a linearizable read. It confirms the mirror once that reaches the revision."""
         with self._lock:

@@ -168,6 +168,22 @@ def test_a_rejection_keeps_the_value_and_points_to_the_writes(client, layers, tm
     assert (raised.value.revision, raised.value.accepted_revision) == (last, 0)
 
 
+def test_layers_start_from_the_cache_and_follow_after_a_compaction(layers, tmp_path):
+    options = {"parse": Settings.model_validate, "cache": tmp_path / "cache"}
+    with Node() as own, Client(own.endpoint) as client:
+        client.txn(then=[Key(layers[0] + "pool").put("2"), Key(layers[1] + "pool").put("3")])
+        with client.config(layers, **options):
+            pass
+        client.delete(layers[1] + "pool")
+        client.administer("POST", "/compact", {"revision": client.put("other", "").revision})
+        own.stop()
+        with client.config(layers, **options) as live:
+            assert (live.value.pool, bool(live.error)) == (3, True)
+            own.start()
+            eventually("it reloads", lambda: live.value.pool == 2)
+            assert live.wait_for(client.put(layers[1] + "pool", "4")).value.pool == 4
+
+
 def test_a_start_never_falls_back_to_before_a_prefix_had_keys(client, layers):
     client.put(layers[0] + "pool", "2")
     client.put(layers[1] + "pool", "bad")

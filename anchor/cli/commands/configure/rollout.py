@@ -33,6 +33,7 @@ from anchor.conventions.rollouts import (
     UNHEALTHY,
     USUAL_PREFIX,
     WAITING,
+    count_hosts,
     root_of,
     state_of,
 )
@@ -171,8 +172,8 @@ def _no_hosts(client: Client, name: str) -> str:
 def _shortfalls(hosts: Sequence[Status], min_hosts: int) -> Iterator[str]:
     if state_of(hosts, min_hosts) == CURRENT:
         yield "the change is still in probation, so a crashed server may return to earlier keys"
-    if len(hosts) < min_hosts:
-        yield f"found {counted(len(hosts), 'host')}, but --min-hosts is {min_hosts}"
+    if (count := count_hosts(hosts)) < min_hosts:
+        yield f"found {counted(count, 'host')}, but --min-hosts is {min_hosts}"
     if behind := [each.host for each in hosts if each.state not in {CURRENT, UNHEALTHY}]:
         yield f"{len(behind)} of {len(hosts)} hosts lack the current keys ({_some_of(behind)})"
     if unhealthy := [each.host for each in hosts if each.state == UNHEALTHY]:
@@ -227,7 +228,8 @@ def _check(line: CommandLine) -> Iterator[str]:
 SUBCOMMANDS = {
     "rollout": Subcommand(
         run, (0, 1),
-        "Lists each host that runs sync or exec with --rollout NAME, with the revision of its "
+        "Lists each host that runs sync or exec with --rollout NAME, and each Python process "
+        "that reports to NAME, with the revision of its "
         "keys' last change, its state and its last error. The states are current, waiting, "
         "applying, failed, held (by another host's failure), unhealthy (it no longer passes its "
         "check) and broken (it fails with good keys too). It gives the reason for a pause. "
@@ -244,7 +246,8 @@ SUBCOMMANDS = {
                    OWN, "exit with 0 once all hosts have the current keys, and with 1 on a failure "
                    "or after this time, such as 10m"),
             Option("min-hosts", "N", value_types.integer(1, 1_000_000), OWN,
-                   "with --wait, also wait until at least this many hosts are running"),
+                   "with --wait, also wait until at least this many hosts are running; the "
+                   "Python processes of one machine count as one"),
         ),
         switches=(
             switch("probation", "with --wait, also wait until a server that crashes no longer "

@@ -194,7 +194,7 @@ def test_each_view_lists_the_bad_write_after_one_that_another_host_runs(anchor, 
     assert row.detail.startswith(f"revisions {good} to {bad}: ")
     for text in "\n".join(row.advice), take_back(anchor, records):
         assert re.findall(r"(?im)^ *revision (\d+)", text) == expected
-        assert "read the log of sync or exec on a." in text
+        assert "read the log of sync, exec or the application on a." in text
 
 
 @pytest.mark.parametrize("count", [MAX_WRITES, MAX_WRITES + 1])
