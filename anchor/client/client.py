@@ -288,7 +288,6 @@ class Client(Closing):
 
     status = _blocking(_Operations.status)
     ping = _blocking(_Operations.ping)
-    see_that_it_works = ping  # The manual shows this name too.
     why_not_ready = _blocking(_Operations.why_not_ready)
     events = _blocking(_Operations.events)
     members = _blocking(_Operations.members)

@@ -6,7 +6,7 @@ from tests.support.waiting import eventually
 
 NO_ROW = {
     "close", "diff", "entry", "events", "get", "items", "keys", "leader", "log", "members", "ping",
-    "revision_at", "see_that_it_works", "service", "status", "watch", "why_not_ready",
+    "revision_at", "service", "status", "watch", "why_not_ready",
 }  # fmt: skip
 
 

@@ -47,8 +47,6 @@ class ClusterOperations(BaseOperations):
         await self._caller.check_alive(self._endpoints.endpoint_for(endpoint))
         return True
 
-    see_that_it_works = ping  # The manual shows this name too.
-
     async def why_not_ready(self, endpoint: str, *, timeout: float | None = None) -> str | None:
         """Return why a node is not ready to serve, or None if it is ready."""
         try:
