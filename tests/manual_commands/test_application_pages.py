@@ -147,6 +147,23 @@ def check_proxies(proxies, page, shell):
         wait_for("web1 10.0.0.7:8080", lambda: shell.read("etc/haproxy/haproxy.cfg"))
 
 
+LOSE_ONE_TERM = """
+import asyncio
+from anchor.client import aio
+
+terms = []
+
+async def work():
+    terms.append(1)
+    if len(terms) == 1:
+        client.delete_prefix("scheduler/")
+        await asyncio.Event().wait()
+    return "led " + "again"
+
+print(asyncio.run(lead(aio.Client(), work)))
+"""
+
+
 def test_locks(page, shell, admin):
     shell.log_in("jobs")
     shell.script("backup.sh", 'echo "${1:-$ANCHOR_LOCK_TOKEN}"')
@@ -165,6 +182,7 @@ def test_locks(page, shell, admin):
     before = "lock = client.lock('nightly')\nlock.acquire()"
     shell.run(page.program("lock.condition", before, "lock.release()"))
     assert admin.get("report") == b"done"
+    assert "led again" in shell.run(page.program("async def lead", "", LOSE_ONE_TERM))
 
     for name in "cleanup.sh", "report.sh":
         shell.script(name, 'echo "ran since [$ANCHOR_TICK_PREVIOUS]"')

@@ -67,9 +67,9 @@ class Held:
         token = self.token
         if await self._protocol.keep_alive(is_released):
             return False
+        self._log_once(token, self._protocol.describe_loss())
         if self._on_lost is not None:
             self._noticed_token = token
-        self._log_once(token, self._protocol.describe_loss())
         return True
 
     async def _release(self, *, ends_normally: bool) -> None:

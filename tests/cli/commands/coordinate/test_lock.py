@@ -13,7 +13,7 @@ import pytest
 
 from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunSubcommand, UsageErrors
-from anchor.client import Client, LockLost
+from anchor.client import Client
 from tests.support.cli.processes import COMMAND, environment, run
 from tests.support.cluster import forking
 from tests.support.cluster.processes import Cluster, is_running, running_cluster
@@ -149,8 +149,7 @@ def test_elect_survives_an_outage_but_fails_if_the_cluster_is_unreachable_at_sta
     )
     with (
         Client(endpoint) as client,
-        pytest.raises(LockLost),  # The test breaks it.
-        client.lock("patient", ttl=60),
+        client.lock("patient", ttl=60) as lock,
         start(*arguments, "echo", "in") as process,
     ):
         eventually("it waits", lambda: len(client.keys("patient/").entries) == 2)
@@ -159,6 +158,7 @@ def test_elect_survives_an_outage_but_fails_if_the_cluster_is_unreachable_at_sta
             assert process.stdout.readline().endswith(b"; retrying\n")
         eventually("it waits again", lambda: len(client.keys("patient/").entries) == 2)
         client.delete_prefix("patient/")
+        lock.release()
         assert process.stdout.read() == b"in\n"
         assert process.wait(30) == 0
     with socket.socket() as closed:
