@@ -68,7 +68,9 @@ def test_a_noticed_loss_does_not_excuse_the_next_one(cluster):
         with lock:
             client.delete_prefix("twice/")
             eventually("it is lost", lambda: lock.lost)
-        assert lock.lost
+        with pytest.raises(LockLost), lock:
+            client.delete_prefix("twice/")
+        assert lock.lost  # between two blocks
         with pytest.raises(LockLost), lock:
             client.delete_prefix("twice/")
 
