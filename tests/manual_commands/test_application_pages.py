@@ -217,7 +217,7 @@ def test_python(page, shell, admin):
     shell.log_in_with("app", "rollouts/shop/")
     reporting = typed.replace("validate)", 'validate, report="rollouts/shop")')
     with shell.running(
-        reporting.replace("print(live.value.workers)", "__import__('signal').pause()")
+        reporting.replace("print(live.value.workers)", "import signal; signal.pause()")
     ):
         assert "current" in page.run("rollout rollouts/shop", {"--min-hosts 2": "--min-hosts 1"})
     admin.put("app/workers", "0")
