@@ -195,7 +195,19 @@ def test_locks(page, shell, admin):
         wait_for("T02:30:00+0", output)
 
 
+REPORTING = """
+import signal
+from anchor.client import Client
+
+with Client("localhost:8001").config(["old/", "app/"], parse=dict, report="rollouts/shop"):
+    signal.pause()
+"""
+
+
 def test_python(page, shell, admin):
+    page.omit(  # tests/packaging/test_fastapi_service.py runs these
+        "Running the example service", "Typed settings", "A leader, a scheduled job and discovery"
+    )
     shell.log_in_with("app", "greet", "old/", "maintenance", "owner")
     admin.put("old/1", "")
     shell.run(page.program("put_if"))
@@ -212,13 +224,9 @@ def test_python(page, shell, admin):
     # The callback's thread may print in the middle of the main thread's line.
     assert output.replace("['flag']", "").split() == ["b'on'", "1"]
     admin.put("app/workers", "4")
-    typed = page.program("parse=Settings").replace('"common/"', '"old/"')
-    assert shell.run(typed).split() == ["4"]
     shell.log_in_with("app", "rollouts/shop/")
-    reporting = typed.replace("validate)", 'validate, report="rollouts/shop")')
-    with shell.running(
-        reporting.replace("print(live.value.workers)", "import signal; signal.pause()")
-    ):
+    shell.write("reporting.py", REPORTING)
+    with shell.running("python3 reporting.py"):
         assert "current" in page.run("rollout rollouts/shop", {"--min-hosts 2": "--min-hosts 1"})
     admin.put("app/workers", "0")
     assert re.search("b'4' .*must be positive", shell.run(page.program("validate=check")))

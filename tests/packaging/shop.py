@@ -83,9 +83,14 @@ class Site:
         self._stack.callback(process.kill)
         return Program(process, log_path)
 
-    def waits_for(self, lock, count=1):
-        """Wait until so many clients have joined the queue behind a lock's holder."""
-        eventually("clients wait", lambda: len(self.admin.keys(f"{lock}/").entries) == 1 + count)
+    def wait_until_queued(self, lock, *programs):
+        """Wait until the programs have joined the queue behind a lock's holder."""
+
+        def have_joined():
+            assert all(each.process.poll() is None for each in programs), "a program has exited"
+            return len(self.admin.keys(f"{lock}/").entries) == 1 + len(programs)
+
+        eventually(f"the programs wait for {lock}", have_joined)
 
 
 @contextmanager

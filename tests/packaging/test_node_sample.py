@@ -87,7 +87,7 @@ def test_it_shares_a_lock_with_python_through_a_failover_and_reports_a_loss(node
     with admin.lock(LOCK, ttl=120) as lock:
         token = lock.token
         holder = site.start(*command)
-        site.waits_for(LOCK)
+        site.wait_until_queued(LOCK, holder)
         site.cluster.leader().kill_and_wait()
         for _ in range(2):  # The new leader may cause the first.
             wait_for_renewal(admin, behind=token)
