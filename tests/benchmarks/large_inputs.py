@@ -1,11 +1,16 @@
 """``python -m tests.benchmarks.large_inputs [WORD...]``: how subcommands grow with their input.
 
-Each row runs at a usual size and at ten times that, against a node that has only that size's data.
-A run with a tiny input gives the cost of starting. The ratios leave that cost out, so that it hides
-nothing: linear growth gives about 10, and more than 15 fails. ``node`` is the node's CPU time.
+Each row runs at a usual size and at ten times that, against a node with TLS and a token that has
+only that size's data. A run with a tiny input gives the cost of starting. The ratios leave that
+cost out, so that it hides nothing: linear growth gives about 10, and more than 15 fails. ``node``
+is the node's CPU time.
+
+A row with a peer is followed by the peer's figures. The last columns of that line divide the row's
+CPU time for the large input by the peer's: that of the command alone, and with the node's.
 """
 
 import argparse
+import base64
 import json
 import os
 import shlex
@@ -15,18 +20,22 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import cached_property
+from itertools import batched
 from pathlib import Path
 from typing import NamedTuple
 
 from anchor.client.encryption import encrypt
 from anchor.conventions.jobs import Record
+from anchor.security.names import CA_FILE, NODE_FILES
 from tests.benchmarks.history import call, load
-from tests.benchmarks.load_meter import cpu_nanoseconds
-from tests.support.cluster.processes import NodeProcess, command, running_cluster
+from tests.support.cluster.processes import Cluster, ServerProcess, command, descendants_of
+from tests.support.cluster.secure import make_secure
+from tests.support.etcd.servers import EtcdCluster, program
 
 MAX_RATIO = 15
-MAX_RUNS = 3  # of a row that exceeds the ratio; the cheapest run of each size counts
+MAX_RUNS = 3  # of a row that has a peer or exceeds the ratio; the cheapest run of each size counts
 TINY_KEYS = 50
+ETCD_OPERATIONS = 128  # in a transaction
 
 # Arguments for a shell, with the members of ``Inputs`` in braces. Rows that write come last.
 ROWS = {
@@ -43,6 +52,7 @@ ROWS = {
     "export as YAML": "export --prefix {keys} --format yaml",
     "exec": "exec {keys} -- true || test $? = 1",  # Too many variables are refused.
     "sync": "sync {keys} --to out.env --once",
+    "sync to a directory": "sync {keys} --to $(mktemp -dp .) --format dir --once",
     "sync of faulty instances": "sync {services} --template {template} --to out.conf --once",
     "services": "services --prefix {services} --all",
     "jobs": "jobs {jobs}",
@@ -68,11 +78,34 @@ ROWS = {
     "snapshot restore": "snapshot restore {backup} --id a --dir $(mktemp -dp .)",
     "put": "put value < {value_file}",
     "txn": "txn {txn_file}",
+    "copy": "copy {keys} {fresh_prefix} --yes",
+    "import": "import {env_file} --prefix {fresh_prefix} --yes",
     "reencrypt of a prefix": "reencrypt {secrets} {reencryption}",
     "import with --prune": "import {env_file} --prefix {fresh_keys} --prune --yes",
     "undo": "undo {fresh_revisions} --yes",
     "revert": "revert {fresh_keys} --to 1 --yes",
+    "revert of changed values": "revert {changed_keys} --yes",
     "del": "del {fresh_keys} --prefix",
+}
+
+# Whole lines for a shell: the programs that use the Python client, and then the subcommands.
+LINES = {
+    "items": "{items} blocking {large_values} {count}",
+    "items with asyncio": "{items} asyncio {large_values} {count}",
+    **{title: f"{{anchor}} {row}" for title, row in ROWS.items()},
+}
+
+# For the title of a row, the name and the line of another way to do as much work.
+PEERS = {
+    "items": ("aetcd", "{items} aetcd {large_values} {count}"),
+    "items with asyncio": ("aetcd", "{items} aetcd {large_values} {count}"),
+    "get": ("etcdctl", "{etcdctl} get {etcd_keys} --prefix"),
+    "reencrypt of a prefix": (
+        "import --encrypt",
+        "{anchor} import {few_lines} --prefix {fresh_prefix} --encrypt '*' --recipient {recipient}",
+    ),
+    "revert": ("copy", LINES["copy"]),
+    "revert of changed values": ("copy", "{anchor} copy {other_keys} {fresh_keys} --all --yes"),
 }
 
 # The subcommands whose files or prefixes have no size that matters, and why.
@@ -99,12 +132,31 @@ print(status, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
 
 
 class Inputs:
-    """Creates files and keys of one size on demand. ``few`` is the number of costly items."""
+    """Creates files and keys of one size on demand. ``few`` is the number of costly items.
 
-    def __init__(self, directory: Path, node: NodeProcess, count: int) -> None:
-        self.directory, self.node = directory, node
+    ``stack`` stops the servers and removes the files.
+    """
+
+    anchor = shlex.join(command())
+    items = shlex.join([sys.executable, "-m", "tests.benchmarks.items"])
+
+    def __init__(self, stack: ExitStack, count: int) -> None:
         self.count, self.few = count, count // 5
+        self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.variables = os.environ | {"PYTHONPATH": str(Path.cwd())}
+        self._stack, self._pki = stack, self.directory / "pki"
         self._fresh_prefixes = 0
+        cluster = stack.enter_context(Cluster(self.directory, 1))
+        (self.node,) = cluster.nodes
+        self._run("secure", "new", self._pki, f"--node={self.node.node_id}={self.node.host}")
+        make_secure(self.node, self._pki)
+        cluster.start()
+        self.servers: list[ServerProcess] = [self.node]
+        self.variables |= {
+            "ANCHOR_ENDPOINTS": self.node.url,
+            "ANCHOR_CA": str(self._pki / CA_FILE),
+            "ANCHOR_TOKEN": self.node.token,
+        }
 
     def __getitem__(self, name: str) -> object:
         return getattr(self, name)
@@ -120,7 +172,18 @@ class Inputs:
 
     def _run(self, *arguments: object) -> str:
         line = [*command(), *map(str, arguments)]
-        return subprocess.run(line, check=True, capture_output=True, text=True).stdout.strip()
+        done = subprocess.run(line, env=self.variables, check=True, capture_output=True, text=True)
+        return done.stdout.strip()
+
+    def _store_in_etcd(self, prefix: str, values: dict[str, str]) -> str:
+        def encode(text: str) -> str:
+            return base64.b64encode(text.encode()).decode()
+
+        for batch in batched(values.items(), ETCD_OPERATIONS, strict=False):
+            puts = ({"key": encode(prefix + name), "value": encode(each)} for name, each in batch)
+            body = json.dumps({"success": [{"request_put": each} for each in puts]})
+            call(self.etcd, "POST", "/v3/kv/txn", body.encode())
+        return prefix
 
     def _revision(self) -> int:
         return json.loads(call(self.node, "GET", "/revision"))["revision"]
@@ -130,6 +193,32 @@ class Inputs:
 
     def _lines(self, pattern: str) -> str:
         return "".join(pattern.format(n) for n in range(self.count))
+
+    @cached_property
+    def etcd(self) -> ServerProcess:
+        """A member of etcd with the node's certificate."""
+        certificate, key = (self._pki / self.node.node_id / name for name in NODE_FILES)
+        files = f"cert-file={certificate}", f"key-file={key}"
+        flags = (f"--{side}{each}" for side in ("", "peer-") for each in files)
+        cluster = self._stack.enter_context(EtcdCluster(self.directory, 1, *flags))
+        (member,) = cluster.nodes
+        member.tls_context = self.node.tls_context
+        cluster.start()
+        self.servers.append(member)
+        return member
+
+    @cached_property
+    def etcdctl(self) -> str:
+        flags = f"--endpoints={self.etcd.url}", f"--cacert={self._pki / CA_FILE}"
+        return shlex.join([program("etcdctl"), *flags, "--command-timeout=10m"])
+
+    @cached_property
+    def etcd_keys(self) -> str:
+        return self._store_in_etcd("app/", self._settings("old"))
+
+    @cached_property
+    def large_values(self) -> str:
+        return self._store("large/", self._settings("v" * 1024))
 
     @cached_property
     def keys(self) -> str:
@@ -144,9 +233,18 @@ class Inputs:
         return self._store("clash/", {f"group{n}": "" for n in range(self.few)})
 
     @property
-    def fresh_keys(self) -> str:
+    def fresh_prefix(self) -> str:
         self._fresh_prefixes += 1
-        return self._store(f"fresh{self._fresh_prefixes}/", self._settings("old"))
+        return f"fresh{self._fresh_prefixes}/"
+
+    @property
+    def fresh_keys(self) -> str:
+        return self._store(self.fresh_prefix, self._settings("old"))
+
+    @property
+    def changed_keys(self) -> str:
+        prefix, revision = self.fresh_keys, self._revision()
+        return f"{self._store(prefix, self._settings('new'))} --to {revision}"
 
     @property
     def fresh_revisions(self) -> str:
@@ -190,6 +288,10 @@ class Inputs:
     @cached_property
     def env_file(self) -> Path:
         return self._file("app.env", self._lines("NAME{0}=value {0}\n"))
+
+    @cached_property
+    def few_lines(self) -> Path:
+        return self._file("few.env", "".join(f"NAME{n}=password\n" for n in range(self.few)))
 
     @cached_property
     def csv_file(self) -> Path:
@@ -262,13 +364,13 @@ class Inputs:
 
     @cached_property
     def secrets(self) -> str:
-        return self._store("secrets/", {str(n): self._secret for n in range(self.count // 50)})
+        return self._store("secrets/", {str(n): self._secret for n in range(self.few)})
 
     @cached_property
     def backup(self) -> Path:
         path = self.directory / "all.backup"
         assert self.keys
-        self._run("snapshot", "save", path, "--endpoints", self.node.url)
+        self._run("snapshot", "save", path)
         return path
 
 
@@ -281,21 +383,31 @@ class Cost(NamedTuple):
 
 
 NOISE = Cost(0.1, 4, 0.1)  # A smaller increase over the tiny input counts as this much.
+MIN_PEER_SECONDS = 0.01  # the resolution of a server's CPU time
 
 
-def measure(row: str, inputs: Inputs) -> Cost:
-    """Run a row, which must succeed."""
-    line = f"({shlex.join(command())} {row.format_map(inputs)}) > /dev/null"
-    variables = {"ANCHOR_ENDPOINTS": inputs.node.url, "PYTHONPATH": str(Path.cwd())}
-    before = cpu_nanoseconds(inputs.node)
+def cpu_seconds(servers: list[ServerProcess]) -> float:
+    """Return the CPU time of all threads of the servers, and of their child processes."""
+    ticks = 0
+    for server in servers:
+        for pid in server.process.pid, *descendants_of(server.process.pid):
+            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+            ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def measure(line: str, inputs: Inputs) -> Cost:
+    """Run a line, which must succeed."""
+    line = f"({line.format_map(inputs)}) > /dev/null"
+    before = cpu_seconds(inputs.servers)
     done = subprocess.run(
         [sys.executable, "-S", "-c", LAUNCHER, line],
-        cwd=inputs.directory, env=os.environ | variables, stdin=subprocess.DEVNULL,
+        cwd=inputs.directory, env=inputs.variables, stdin=subprocess.DEVNULL,
         capture_output=True, text=True, check=True,
     )  # fmt: skip
     status, seconds, mib = map(float, done.stdout.split())
     assert not status, f"{line}: {done.stderr[-1000:]}"
-    return Cost(seconds, mib, (cpu_nanoseconds(inputs.node) - before) / 1e9)
+    return Cost(seconds, mib, cpu_seconds(inputs.servers) - before)
 
 
 def ratios(tiny: Cost, usual: Cost, large: Cost) -> list[float]:
@@ -304,17 +416,43 @@ def ratios(tiny: Cost, usual: Cost, large: Cost) -> list[float]:
     return [(last - first) / max(middle - first, least) for first, middle, last, least in metrics]
 
 
-def run_row(title: str, sizes: list[Inputs]) -> bool:
-    """Print a line of the table, and return whether all of its ratios are within the limit."""
-    runs: list[list[Cost]] = []
-    is_linear = False
-    while not is_linear and len(runs) < MAX_RUNS:
-        runs.append([measure(ROWS[title], inputs) for inputs in sizes])
-        costs = [min(each) for each in zip(*runs, strict=True)]
-        is_linear = max(ratios(*costs)) <= MAX_RATIO
+def relative_time(own: list[Cost], peer: list[Cost]) -> tuple[float, float]:
+    """Return ``own`` divided by ``peer``, without their start: alone, and with the nodes."""
+    (seconds, node), (peer_seconds, peer_node) = (
+        (large.seconds - tiny.seconds, large.node_seconds - tiny.node_seconds)
+        for tiny, _, large in (own, peer)
+    )
+    alone = seconds / max(peer_seconds, MIN_PEER_SECONDS)
+    return alone, (seconds + node) / max(peer_seconds + peer_node, MIN_PEER_SECONDS)
+
+
+def cheapest(runs: list[list[Cost]]) -> list[Cost]:
+    """Return the lowest cost of each size."""
+    return [min(each) for each in zip(*runs, strict=True)]
+
+
+def cells(costs: list[Cost]) -> str:
+    """Return the columns of the table for the costs of the three sizes."""
     columns = zip(*costs, ratios(*costs), strict=True)
-    cells = "".join("{:8.2f}{:7.2f}{:7.2f}{:6.1f}".format(*each) for each in columns)
-    print(f"{title:26}{cells}{'' if is_linear else '  FAILED'}", flush=True)
+    return "".join("{:8.2f}{:7.2f}{:7.2f}{:6.1f}".format(*each) for each in columns)
+
+
+def run_row(title: str, sizes: list[Inputs]) -> bool:
+    """Print a row and its peer, and return whether all of the row's ratios are within the limit."""
+    peer_name, peer_line = PEERS.get(title, ("", ""))
+    runs, peer_runs = [], []
+    for _ in range(MAX_RUNS):
+        runs.append([measure(LINES[title], inputs) for inputs in sizes])
+        costs = cheapest(runs)
+        is_linear = max(ratios(*costs)) <= MAX_RATIO
+        if peer_line:
+            peer_runs.append([measure(peer_line, inputs) for inputs in sizes])
+        elif is_linear:
+            break
+    print(f"{title:26}{cells(costs)}{'' if is_linear else '  FAILED'}", flush=True)
+    if peer := cheapest(peer_runs):
+        alone, with_node = relative_time(costs, peer)
+        print(f"  {peer_name:24}{cells(peer)}{alone:8.2f}{with_node:7.2f}", flush=True)
     return is_linear
 
 
@@ -324,16 +462,12 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=5000, help="the usual size (5000)")
     options = parser.parse_args()
     with ExitStack() as stack:
-        sizes = []
-        for count in (TINY_KEYS, options.keys, 10 * options.keys):
-            directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            cluster = stack.enter_context(running_cluster(directory, 1))
-            sizes.append(Inputs(directory, cluster.leader(), count))
+        sizes = [Inputs(stack, count) for count in (TINY_KEYS, options.keys, 10 * options.keys)]
         headings = (f"{each:>8}  usual    10x ratio" for each in ("CPU s", "MiB", "node s"))
-        print(f"{'':26}{''.join(headings)}")
+        print(f"{'':26}{''.join(headings)}  ÷ peer  +node")
         results = [
             run_row(title, sizes)
-            for title in ROWS
+            for title in LINES
             if not options.words or any(word in title for word in options.words)
         ]
     return 0 if all(results) else 1

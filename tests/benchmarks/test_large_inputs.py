@@ -6,7 +6,16 @@ import pytest
 
 from anchor.cli.options.options import CONFIG_OPTION, SUBCOMMAND_OPTIONS
 from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS, syntax_of
-from tests.benchmarks.large_inputs import MAX_RATIO, ROWS, WITHOUT_ROW, Cost, ratios
+from tests.benchmarks.large_inputs import (
+    LINES,
+    MAX_RATIO,
+    PEERS,
+    ROWS,
+    WITHOUT_ROW,
+    Cost,
+    ratios,
+    relative_time,
+)
 
 pytestmark = pytest.mark.system
 
@@ -26,6 +35,16 @@ def test_each_subcommand_with_a_file_or_prefix_has_a_row_or_a_reason() -> None:
         if not any(row.startswith(f"{name} ") for row in ROWS.values())
     }
     assert missing == set(WITHOUT_ROW)
+
+
+def test_each_peer_belongs_to_a_row() -> None:
+    assert PEERS.keys() <= LINES.keys()
+
+
+def test_the_ratio_to_a_peer_leaves_out_the_start_of_both() -> None:
+    own = [Cost(5 + 3 * size, 30, size) for size in (0, 1, 10)]
+    peer = [Cost(1 + size, 30, size) for size in (0, 1, 10)]
+    assert relative_time(own, peer) == (3, 2)
 
 
 @pytest.mark.parametrize(("power", "is_linear"), [(1, True), (2, False)])

@@ -39,7 +39,7 @@ def test_every_dependency_is_locked_at_a_declared_version() -> None:
     assert named <= pins("development")
     patroni = {re.sub(r"\[.*\]", "", each) for each in PROJECT["dependency-groups"]["patroni"]}
     assert patroni <= pins("patroni")
-    for group in ("conda", "openapi", "tla", "tonic"):
+    for group in ("aetcd", "conda", "openapi", "tla", "tonic"):
         assert set(PROJECT["dependency-groups"][group]) <= pins(group)
 
 
