@@ -97,6 +97,7 @@ _SILENT_HEARTBEATS = 1.15  # then the waiter renews its session anyway, and open
 RELEASE_SECONDS = 5.0
 
 _BRIEF_CHECK_SECONDS = 1.0
+_MAX_CHECK_SECONDS = 60.0  # so that a long TTL does not make the end of a block hang in an outage
 
 _BROKEN = -math.inf  # the ``used_at`` of a session whose key was deleted: no time is left
 
@@ -413,11 +414,12 @@ class LockProtocol:
         """Release the lock or leave the queue. If the request fails, the session expires.
 
         With ``checks``, return an error if the lock was lost. ``needs_proof`` waits out an outage
-        for the client's timeout, and then counts the lock as lost. Otherwise the check is brief,
-        and a lock that was renewed in time gets the benefit of the doubt.
+        for the client's timeout or while the lock is valid, and then counts the lock as lost.
+        Otherwise the check is brief, and a lock that was renewed in time gets the benefit of the
+        doubt.
         """
         detect_fork()
-        loss, was_renewed = self.describe_loss(), self.seconds_left > 0
+        loss, valid_seconds = self.describe_loss(), min(self.seconds_left, _MAX_CHECK_SECONDS)
         session, self._session = self._session, None
         token, self.token = self.token, 0
         try:
@@ -425,11 +427,11 @@ class LockProtocol:
                 return None
             if session is None or session.used_at == _BROKEN:
                 return loss
-            patient_seconds = max(RELEASE_SECONDS, self._queue.timeouts[0])
+            patient_seconds = max(RELEASE_SECONDS, self._queue.timeouts[0], valid_seconds)
             seconds = patient_seconds if needs_proof else _BRIEF_CHECK_SECONDS
             return None if await self._is_queued(session, token, seconds) else loss
         except ClientError as error:
-            if not was_renewed:
+            if not valid_seconds:
                 return loss
             reason = f"its release could not confirm that it was still held: {error}"
             return LockLost(self._queue.name, reason) if needs_proof else None

@@ -88,6 +88,7 @@ def test_a_block_does_not_raise_after_a_failover_or_with_a_closed_client(cluster
 @pytest.mark.blocking
 def test_a_release_that_cannot_confirm_the_lock_raises(cluster, monkeypatch):
     monkeypatch.setattr("anchor.client.core.lock_protocol.RELEASE_SECONDS", 0.2)
+    monkeypatch.setattr("anchor.client.core.lock_protocol._MAX_CHECK_SECONDS", 0.2)
     with Client(endpoints(cluster)) as client:
         client.timeout = 1
         leadership = client.election("unconfirmed").campaign("me")

@@ -75,7 +75,7 @@ LOCKS = (
         "a block whose lock was broken since its last renewal ends normally",
         "client/core/lock_protocol.py",
         "None if await self._is_queued(session, token, seconds) else loss",
-        "None if was_renewed else loss",
+        "None if valid_seconds else loss",
         Simulated(plans.LOCK_CONTENTION, "lock lost in silence"),
     ),
     Mutant(

@@ -61,3 +61,22 @@ def test_a_block_raises_exactly_if_its_lock_was_broken(seed):
         assert not scenario.counts["lock: doubt raised"]
         assert scenario.counts["lock: loss raised"] == is_broken
         client.power_off()
+
+
+@pytest.mark.parametrize("ttl_ms", [15_000, 60_000])
+def test_a_block_that_ends_in_an_outage_outlasts_it_as_the_lock_does(ttl_ms, monkeypatch):
+    monkeypatch.setattr("tests.simulation.workloads.locks.CALL_TIMEOUT_SECONDS", 5.0)
+    with scripted(FIRST_SEED, lock_ttl_ms=ttl_ms) as scenario:
+        cluster = scenario.cluster
+        scenario.establish_leader("n1")
+        resource = FencedResource(cluster.reference, scenario.plan)
+        client = OneBlock(0, cluster, random.Random(FIRST_SEED), scenario.plan, resource)
+        client._start()
+        scenario.until(lambda: client.token, within_ms=60_000)
+        for node in cluster.nodes.values():
+            node.pause()
+            cluster.later(ttl_ms * 0.4, node.resume)
+        client.end.send(True)
+        scenario.until(lambda: scenario.counts["block over"], within_ms=60_000)
+        assert scenario.counts["lock: block ended"] == 1
+        client.power_off()
