@@ -168,7 +168,7 @@ class Guard[K: (str, bytes)]:
             else:
                 mirror.start_unconfirmed(cached.revision, tree_of(cached), error)
                 mirror.record_check(cached, visible, None)
-        if self.reporter and mirror.rejection and not mirror.is_unconfirmed:
+        if self.reporter and not mirror.is_unconfirmed:
             accepted = mirror.visible.revision
             await self.reporter.record_start(operations, mirror.checked, accepted, mirror.rejection)
 

@@ -63,6 +63,7 @@ class Reporter:
                 "configuration; choose a name outside its prefixes"
             )
         self._sessions: dict[int, Session] = {}  # by process, so that a child leaves its parent's
+        self._has_warned = False  # since the last report that succeeded
 
     async def run(self, operations: Operations[Any], mirror: Mirror[Any]) -> None:
         """Keep the status current until the runtime stops. A lasting failure is logged once."""
@@ -71,7 +72,7 @@ class Reporter:
             return tree_of(mirror.checked), mirror.rejection
 
         status, described = _new_status(), None
-        written, is_logged = 0, False  # the revision of the status key, or 0 if it is outdated
+        written = 0  # the revision of the status key, or 0 if it is outdated
         while True:
             if outcome() != described:
                 checked, accepted, rejection = mirror.last_check()
@@ -84,11 +85,9 @@ class Reporter:
                     key = Key(self._root + HOSTS + os.fsencode(status.host))
                     put = {**key.put(rollouts.encode(status)), "session": session.id}
                     written = await self._write(operations, status, put)
-                is_logged = False
+                self._has_warned = False
             except ClientError as error:
-                if not is_logged:
-                    self._warn(error)
-                is_logged = True
+                self._warn(error)
             await mirror.runtime.wait_until(
                 lambda: outcome() != described,  # noqa: B023 - called before the next round
                 RENEW_SECONDS / 2 + jittered(RENEW_SECONDS / 2),
@@ -99,9 +98,9 @@ class Reporter:
         operations: Operations[Any],
         stored: ConfigSnapshot[Any],
         accepted: int,
-        rejection: Rejection,
+        rejection: Rejection | None,
     ) -> None:
-        """Record a rejection at the start, because the process may end before ``run`` can."""
+        """Update the failures at the start, because the process may end before ``run`` can."""
         try:
             await self._write(
                 operations, self._describe(_new_status(), stored, accepted, rejection)
@@ -116,8 +115,10 @@ class Reporter:
             await session.close(TimeBudget.start(CLOSE_SECONDS))
 
     def _warn(self, error: ClientError) -> None:
-        label = self._layers.label
-        _log.warning("the configuration %r cannot report to %r: %s", label, self._name, error)
+        if not self._has_warned:
+            label = self._layers.label
+            _log.warning("the configuration %r cannot report to %r: %s", label, self._name, error)
+        self._has_warned = True
 
     def _describe(
         self, last: Status, stored: ConfigSnapshot[Any], accepted: int, rejection: Rejection | None
@@ -147,7 +148,7 @@ class Reporter:
     async def _write(
         self, operations: Operations[Any], status: Status, *puts: Mapping[str, Any]
     ) -> int:
-        """Record the failure or delete those that are over, and return the write's revision."""
+        """Record the failure or delete those that are over. Return the write's revision, or 0."""
         program = ascii((status.machine, Path(*sys.argv[:1]).name, sorted(status.prefixes)))
         own_id = hashlib.sha256(program.encode()).hexdigest()[:16]
         failures = await self._read_failures(operations, status)
@@ -166,6 +167,8 @@ class Reporter:
                 if each.revision <= status.version
                 and (each.id == own_id or each.prefixes != status.prefixes)
             ][:MAX_DELETIONS]
+        if not (puts or writes):
+            return 0
         body = json.dumps({"then": [*puts, *writes]}).encode()
         writer = IdempotentWriter(_caller_of(operations), None)
         request, budget = (

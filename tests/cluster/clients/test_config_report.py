@@ -120,7 +120,7 @@ def test_a_start_from_the_cache_still_reports_the_rejection(app, tmp_path):
 
 
 @both_clients
-def test_a_short_program_that_starts_with_older_keys_leaves_its_rejection(app, monkeypatch):
+def test_a_short_program_leaves_its_rejection_until_a_later_run_accepts(app, monkeypatch):
     async def never_runs(*_arguments):
         pass
 
@@ -129,6 +129,9 @@ def test_a_short_program_that_starts_with_older_keys_leaves_its_rejection(app, m
     with app.config() as live:
         assert live.value.pool == 2
     assert app.states() == ["failed"]
+    with app.config(parse=dict):  # the corrected program
+        pass
+    assert [*app.admin.items(app.name)] == []
 
 
 def test_workers_count_as_one_host_and_are_no_peers_of_exec(app):
