@@ -1,7 +1,7 @@
 """Build ``anchor.pyz``: anchor and its dependencies in one executable zip file.
 
-``python3 build_zipapp.py [--arch ARCH] [--output FILE]`` needs only Python with ``venv`` (see
-``.build/interpreters.py``) and a package index. The file runs on CPython ``cpython.VERSION``.
+``anchor/manual/start.md`` states what the build needs, and ``.build/interpreters.py`` chooses the
+Python that runs it.
 
 1. Create a private virtual environment with pip and the tools in ``.build/tools.txt``.
 2. Download the wheels for each architecture, verifying the hashes in
@@ -11,7 +11,7 @@
    bootstrap, and with fixed times, modes and order. The other files go below ``native/``, by
    architecture (``native/x86_64/``).
 
-With ``--standalone``, ``.build/standalone.py`` adds the interpreter itself.
+That is the plain file. By default, ``.build/standalone.py`` adds the interpreter itself.
 
 The file has no bytecode, which would add 6 MB: the launcher compiles it. The build
 is reproducible: the same checkout and zlib give the same bytes.
@@ -65,6 +65,9 @@ CONTEXT = ROOT / "examples" / "docker"
 # without its shebang.
 SHEBANG = "/usr/bin/env -S python3 -I -S"
 ENTRY_POINT = "anchor.__main__:main"
+# How long conda-forge may take to respond before the build falls back to the plain file.
+FALLBACK_SECONDS = 15
+PLAIN_FILE = f"the plain file, which needs CPython {cpython.VERSION} on each host"
 
 # Omitted from the archive: files that only developers of these packages use, …
 UNWANTED_TREES = (
@@ -111,7 +114,32 @@ SHF_ALLOC = 2  # the flag of an ELF section that is loaded into memory
 
 def main(arguments: "list[str] | None" = None) -> int:
     """Build the file and print its size. A failure prints a message and returns 1."""
-    parser = argparse.ArgumentParser(description="Build anchor.pyz.")
+    arguments = sys.argv[1:] if arguments is None else arguments
+    options = parse(arguments)
+    output: Path = options.output.absolute()
+    started = time.monotonic()
+    try:
+        check_output(output)
+        switch_if_needed([__file__, *arguments])
+        is_standalone = fetch_runtime(options)
+        build(output, options.arch, is_standalone=is_standalone)
+    except (BuildError, OSError) as error:
+        print(f"build_zipapp.py: {error}", file=sys.stderr)
+        return 1
+    size_mb = output.stat().st_size / 1e6
+    digest = hashlib.sha256(output.read_bytes()).hexdigest()
+    print(f"{output}: {size_mb:.1f} MB in {time.monotonic() - started:.0f} s, sha256 {digest}")
+    if not is_standalone:
+        print(f"This is {PLAIN_FILE}.")
+    return 0
+
+
+def parse(arguments: "list[str]") -> argparse.Namespace:
+    """Return the options, with ``plain`` also set if it is implied. A usage error exits."""
+    parser = argparse.ArgumentParser(
+        description=f"Build anchor.pyz. By default, it contains CPython {cpython.VERSION} from "
+        "conda-forge, so that hosts need no Python."
+    )
     parser.add_argument("--output", type=Path, default=FILE, metavar="FILE")
     parser.add_argument(
         "--arch",
@@ -119,31 +147,45 @@ def main(arguments: "list[str] | None" = None) -> int:
         choices=(*MACHINES, "all"),
         help="the architecture of the Linux hosts (default: this machine's)",
     )
-    parser.add_argument(
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument(
+        "--plain",
+        action="store_true",
+        help=f"build {PLAIN_FILE} (implied by --arch all, and on macOS)",
+    )
+    kind.add_argument(
         "--standalone",
         action="store_true",
-        help=f"include CPython {cpython.VERSION} from conda-forge, so that hosts need no Python",
+        help="fail if conda-forge cannot be reached, instead of building the plain file",
     )
-    arguments = sys.argv[1:] if arguments is None else arguments
     options = parser.parse_args(arguments)
     if options.standalone and options.arch == "all":
         parser.error("a standalone file is for one architecture: build one for each --arch")
     if options.standalone and sys.platform != "linux":
         parser.error("--standalone runs Linux's CPython: build on Linux, or in a container")
-    output: Path = options.output.absolute()
-    started = time.monotonic()
+    options.plain |= options.arch == "all" or sys.platform != "linux"
+    return options
+
+
+def fetch_runtime(options: argparse.Namespace) -> bool:
+    """Fetch the CPython of a standalone file, or return False if the file is to be plain.
+
+    Only a file for this machine falls back, because only here is a CPython known to run it. If that
+    were the pinned one, its packages would be in the cache, and nothing would be downloaded.
+    """
+    if options.plain:
+        return False
+    machine = options.arch or platform.machine()
+    if options.standalone or machine != platform.machine():
+        cpython.fetch(machine)
+        return True
     try:
-        check_output(output)
-        # A machine that needs the pinned CPython could not run the plain file.
-        switch_if_needed([__file__, *arguments], [] if options.arch == "all" else ["--standalone"])
-        build(output, options.arch, is_standalone=options.standalone)
-    except (BuildError, OSError) as error:
-        print(f"build_zipapp.py: {error}", file=sys.stderr)
-        return 1
-    size_mb = output.stat().st_size / 1e6
-    digest = hashlib.sha256(output.read_bytes()).hexdigest()
-    print(f"{output}: {size_mb:.1f} MB in {time.monotonic() - started:.0f} s, sha256 {digest}")
-    return 0
+        cpython.fetch(machine, FALLBACK_SECONDS)
+    except cpython.DownloadError as error:
+        print(f"warning: {error}", file=sys.stderr)
+        report("conda-forge cannot be reached, so building the plain file instead")
+        return False
+    return True
 
 
 def build(output: Path, arch: "str | None" = None, *, is_standalone: bool = False) -> None:

@@ -37,10 +37,18 @@ HOST_PATHS = {
 NOWHERE = b"/proc/none"
 # conda-forge's ncurses looks for 78/xterm, but Linux distributions have x/xterm.
 TERMINFO_FORMATS = b"%s/./%02x/%s\0", b"%s/././%c/%s\0"
+DOWNLOAD_FAILED = 3  # an exit status of conda_forge.py
 
 
-def fetch(machine: str) -> "dict[str, Path]":
-    """Return the directory of each package by name, extracted unchanged and with its ``info/``."""
+class DownloadError(BuildError):
+    """conda-forge has not delivered a package. A package with a wrong hash is another error."""
+
+
+def fetch(machine: str, response_seconds: float = 600) -> "dict[str, Path]":
+    """Return the directory of each package by name, extracted unchanged and with its ``info/``.
+
+    Raises DownloadError if a download fails, or the first does not begin in ``response_seconds``.
+    """
     cache = cache_directory()
     directories = {
         pin: cache / pin.split()[0]
@@ -51,7 +59,7 @@ def fetch(machine: str) -> "dict[str, Path]":
     if missing:
         report(f"fetching CPython {VERSION} for {machine} from conda-forge")
         with tempfile.TemporaryDirectory(prefix="partial-", dir=cache) as work:
-            run_conda_forge("download", work, *missing)
+            run_conda_forge("download", work, str(response_seconds), *missing)
             for pin in missing:
                 publish(Path(work, directories[pin].name), directories[pin])
     return {package_name(pin): directory for pin, directory in directories.items()}
@@ -102,7 +110,7 @@ def placeholders(package: Path) -> "dict[str, bytes]":
 
 
 def cache_directory() -> Path:
-    """Return the cache in the checkout, or the user's own if the checkout is read-only."""
+    """Return the cache in the checkout, or the user's own if that is read-only or ``noexec``."""
     own = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     choices = ROOT / ".cache" / "cpython", Path(own, "anchor-build")
     for directory in choices:
@@ -110,9 +118,11 @@ def cache_directory() -> Path:
             directory.mkdir(parents=True, exist_ok=True)
         except OSError:
             continue
-        if os.access(directory, os.W_OK):
+        if os.access(directory, os.W_OK) and not os.statvfs(directory).f_flag & os.ST_NOEXEC:
             return directory
-    raise BuildError(f"cannot write to {choices[0]} or {choices[1]}: set XDG_CACHE_HOME")
+    raise BuildError(
+        f"cannot write and execute in {choices[0]} or {choices[1]}: set XDG_CACHE_HOME"
+    )
 
 
 def publish(finished: Path, directory: Path) -> None:
@@ -136,6 +146,8 @@ def run_conda_forge(*arguments: "str | Path") -> None:
         install(python, "conda")
         with start([python, LOCKS / "conda_forge.py", *arguments]) as process:
             output = process.communicate()[0].decode(errors="replace").strip()
+    if process.returncode == DOWNLOAD_FAILED:
+        raise DownloadError(output)
     if process.returncode != 0:
         raise BuildError(output or f"conda_forge.py failed ({process.returncode})")
 

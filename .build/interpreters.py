@@ -36,7 +36,7 @@ if interpreters.is_usable():
 """
 
 
-def switch_if_needed(arguments: "Sequence[str]", options_if_pinned: "Sequence[str]" = ()) -> None:
+def switch_if_needed(arguments: "Sequence[str]") -> None:
     """Return if this interpreter is usable. Otherwise, execute another one with ``arguments``."""
     if is_usable():
         return
@@ -50,9 +50,9 @@ def switch_if_needed(arguments: "Sequence[str]", options_if_pinned: "Sequence[st
     else:
         check_can_fetch()
         missing = f"found no CPython {cpython.VERSION} with venv"
-        choice = " and ".join([f"the pinned CPython {cpython.VERSION}", *options_if_pinned])
+        choice = f"the pinned CPython {cpython.VERSION}"
         print(f"this is {describe()}; {missing}; using {choice}", file=sys.stderr, flush=True)
-        python, arguments = cpython.interpreter(), [*arguments, *options_if_pinned]
+        python = cpython.interpreter()
     os.execv(python, [python, "-X", search.SWITCHED, *arguments])  # noqa: S606 - no shell is needed
 
 

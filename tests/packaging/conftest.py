@@ -7,9 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.packaging.built_file import pyz, pyz_cache, standalone, standalone_cache
+from tests.support.packaging.built_file import (
+    plain,
+    plain_cache,
+    pyz,
+    pyz_cache,
+    standalone,
+    standalone_cache,
+)
 
-__all__ = ["pyz", "pyz_cache", "standalone", "standalone_cache"]
+__all__ = ["plain", "plain_cache", "pyz", "pyz_cache", "standalone", "standalone_cache"]
 
 
 @pytest.fixture

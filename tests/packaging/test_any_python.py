@@ -67,7 +67,7 @@ def test_without_a_supported_python_the_build_is_standalone(run, tmp_path):
     file = tmp_path / "anchor.pyz"
     result = run(TOO_OLD, "build_zipapp.py", "--output", file)
     assert result.returncode == 0, result.stderr
-    assert "; using the pinned CPython 3.14 and --standalone\n" in result.stderr
+    assert "; using the pinned CPython 3.14\n" in result.stderr
     assert file.read_bytes().startswith(b"#!/bin/sh\n")
 
 

@@ -29,11 +29,11 @@ def names_in_file(pyz: Path) -> list[str]:
         return archive.namelist()
 
 
-def test_the_file_is_small_and_executable(pyz: Path) -> None:
+def test_the_plain_file_is_small_and_executable(plain: Path) -> None:
     """It is at most 40 MB and runs the PATH's python3 in isolated mode."""
-    assert pyz.stat().st_size <= MAX_SIZE_BYTES
-    assert pyz.stat().st_mode & 0o111 == 0o111
-    with pyz.open("rb") as file:
+    assert plain.stat().st_size <= MAX_SIZE_BYTES
+    assert plain.stat().st_mode & 0o111 == 0o111
+    with plain.open("rb") as file:
         assert file.readline() == b"#!/usr/bin/env -S python3 -I -S\n"
 
 
@@ -67,7 +67,7 @@ def test_a_full_disk_is_reported_without_a_traceback() -> None:
         build_zipapp.run([sys.executable, "-c", full])
 
 
-@pytest.mark.parametrize(("file", "options"), [("pyz", []), ("standalone", ["--standalone"])])
+@pytest.mark.parametrize(("file", "options"), [("plain", ["--plain"]), ("standalone", [])])
 def test_the_build_is_reproducible(file, options, request, tmp_path) -> None:
     """The second build runs in another directory, on the files that Docker's context has."""
     pyz = request.getfixturevalue(file)

@@ -26,7 +26,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.system
 
 SECONDS = 120
-with_both_files = pytest.mark.parametrize("host", ["pyz", "standalone"], indirect=True)
+with_both_files = pytest.mark.parametrize("host", ["plain", "standalone"], indirect=True)
 
 
 class Host:
@@ -75,7 +75,7 @@ class Host:
 @pytest.fixture
 def host(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Host]:
     """A host on which the file is already unpacked."""
-    kind = getattr(request, "param", "pyz")
+    kind = getattr(request, "param", "plain")
     pyz = request.getfixturevalue(kind)
     copy_cache(request.getfixturevalue(f"{kind}_cache"), tmp_path / "cache")
     with ExitStack() as cleanup:
@@ -154,7 +154,7 @@ def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) ->
 
 
 def test_programs_start_if_the_cache_goes_right_after_its_check(
-    host: Host, pyz_cache: Path
+    host: Host, plain_cache: Path
 ) -> None:
     hook = f"""if True:
         import runpy, shutil, sys
@@ -168,7 +168,7 @@ def test_programs_start_if_the_cache_goes_right_after_its_check(
     host.start_node()
     assert not host.cache.exists()
     assert smoke.request(host.port, "GET", "/ui/")[0] == 200
-    copy_cache(pyz_cache, host.cache)
+    copy_cache(plain_cache, host.cache)
     assert host.run("lock", "job", "--", "echo", "has run") == "has run\n"
     assert not host.cache.exists()
 
@@ -225,7 +225,7 @@ def test_a_node_that_waits_for_space_restarts_after_the_host_has_changed(host: H
         eventually("the node has restarted", host.accepts_writes, SECONDS)
 
 
-@pytest.mark.parametrize("kind", ["pyz", "standalone"])
+@pytest.mark.parametrize("kind", ["plain", "standalone"])
 @pytest.mark.parametrize("options", ["size=60m", "size=300m,nr_inodes=100"])
 def test_a_start_without_space_cleans_up_and_gives_advice(
     kind: str, options: str, request: pytest.FixtureRequest, tmp_path: Path

@@ -43,13 +43,13 @@ def check_features(program, directory, s3):
         terminal.shows("a leads")
 
 
-def test_the_file_needs_only_python_on_the_path(pyz, tmp_path, s3):
-    check_features((*only_python(tmp_path, PYTHON), pyz), tmp_path, s3)
+def test_the_plain_file_needs_only_python_on_the_path(plain, tmp_path, s3):
+    check_features((*only_python(tmp_path, PYTHON), plain), tmp_path, s3)
     assert list(tmp_path.glob("cache/*-3.14"))
 
 
 @on_x86
-def test_the_file_works_on_glibc_2_28(pyz, tmp_path, s3):
+def test_the_plain_file_works_on_glibc_2_28(plain, tmp_path, s3):
     prefix = require_package("python=3.14", "libstdcxx", "sysroot_linux-64=2.28").parent
     (libraries,) = prefix.glob("x86_64-*/sysroot/lib64")
     # This loader cannot set argv[0], so a module tells Python what to start its children with.
@@ -65,7 +65,7 @@ def test_the_file_works_on_glibc_2_28(pyz, tmp_path, s3):
     environment = only_python(tmp_path, *loader, *python)
     version = [script, "-c", "import os; print(os.confstr('CS_GNU_LIBC_VERSION'))"]
     assert subprocess.check_output(version) == b"glibc 2.28\n"
-    check_features((*environment, pyz), tmp_path, s3)
+    check_features((*environment, plain), tmp_path, s3)
 
 
 @on_x86
@@ -107,7 +107,7 @@ def test_a_standalone_file_for_arm64_works_there_and_names_its_architecture(tmp_
     file, loader = tmp_path / "anchor.pyz", tmp_path / "loader"
     loader.mkdir()
     shutil.copy(sysroot / "lib64/ld-linux-aarch64.so.1", loader)
-    build(ROOT, file, PYTHON, "--standalone", "--arch", "aarch64")
+    build(ROOT, file, PYTHON, "--arch", "aarch64")
     environment = "env", f"SHIV_ROOT={tmp_path}/cache", f"QEMU_LD_PREFIX={sysroot}"
     here = subprocess.run([*environment, file], capture_output=True, text=True, check=False)
     assert re.fullmatch(r".* needs Linux aarch64 .* this is Linux x86_64.*--arch.*\n", here.stderr)

@@ -24,13 +24,13 @@ def cache(tmp_path_factory):
 
 
 @pytest.fixture
-def start(pyz, cache, tmp_path):
+def start(plain, cache, tmp_path):
     """Run the file with the directories ``first`` and ``second`` as the whole PATH."""
 
     def start(python, *arguments):
         path = f"{tmp_path}/first:{tmp_path}/second:."
         environment = {"PATH": path, "HOME": str(tmp_path), "SHIV_ROOT": str(cache)}
-        command = [python, pyz, *arguments]
+        command = [python, plain, *arguments]
         return subprocess.run(
             command, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False
         )

@@ -277,12 +277,12 @@ def test_install_uses_the_groups_of_an_existing_account_and_of_the_unit(
 
 @pytest.mark.extended
 def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
-    machine: Machine, pyz: Path, standalone: Path
+    machine: Machine, plain: Path, standalone: Path
 ) -> None:
     def cache() -> str:
         return run(machine, "ls", CACHE)
 
-    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, PYTHON, plain, "install", "--id=node1")
     run(machine, "anchor.pyz", "put", "k", "kept", "--timeout=60")
     plain_cache = cache()
     pythons = run(machine, "find", "/usr/bin", "/usr/local/bin", "-name", "python3*").split()
@@ -294,7 +294,7 @@ def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
         assert output.startswith("wrote /usr/local/bin/anchor.pyz\nrestarted")  # the same unit
         assert run(machine, "anchor.pyz", "get", "k") == "kept"
         assert len(cache().split()) == 2  # this build and its interpreter
-    run(machine, pyz, "install")
+    run(machine, plain, "install")
     assert run(machine, "anchor.pyz", "get", "k") == "kept"
     assert cache() == plain_cache
 

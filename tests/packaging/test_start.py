@@ -46,7 +46,7 @@ def version(pyz: Path, environment: Environment, directory: Path | None = None) 
 
 def unpacked(root: Path) -> list[str]:
     """Return the names of the unpacked builds in a directory."""
-    return sorted(path.name for path in root.iterdir() if not path.name.startswith("."))
+    return sorted(path.name for path in root.glob("*.pyz_*") if not path.name.startswith("."))
 
 
 def own_directory(environment: Environment) -> Path:
@@ -112,7 +112,7 @@ def test_two_versions_live_side_by_side(
     assert any(name.startswith("anchor.pyz_fedcba9876543210_") for name in names)
 
 
-@pytest.mark.parametrize("kind", ["pyz", "standalone"])
+@pytest.mark.parametrize("kind", ["plain", "standalone"])
 def test_an_old_build_is_removed_only_after_its_process_has_ended(
     kind: str, request: pytest.FixtureRequest, bare_environment: Environment, tmp_path: Path
 ) -> None:
@@ -201,13 +201,13 @@ def test_a_full_disk_is_skipped(pyz: Path, bare_environment: Environment, tmp_pa
     ],
 )
 def test_another_interpreter_or_platform_gets_a_one_line_error(
-    pyz: Path, bare_environment: Environment, pretence: str, has: str
+    plain: Path, bare_environment: Environment, pretence: str, has: str
 ) -> None:
     """The error names the required and the actual platform, and nothing is unpacked."""
     program = f"import glob, os, subprocess, sys, zipimport; del sys.argv[0]; {pretence}\n"
     program += "sys.path.append(sys.argv[0])\n"
     program += "exec(zipimport.zipimporter(sys.argv[0]).get_source('__main__'))"
-    command = [sys.executable, "-c", program, pyz, "--version"]
+    command = [sys.executable, "-c", program, plain, "--version"]
     result = subprocess.run(
         command, env=bare_environment | {"PATH": ""}, capture_output=True, text=True, check=False
     )
@@ -218,10 +218,10 @@ def test_another_interpreter_or_platform_gets_a_one_line_error(
 
 
 def test_a_child_started_as_documented_finds_everything(
-    pyz: Path, bare_environment: Environment, tmp_path: Path
+    plain: Path, bare_environment: Environment, tmp_path: Path
 ) -> None:
     """``[sys.executable, sys.argv[0], …]`` works from any working directory."""
-    rewrite(pyz, tmp_path / "anchor.pyz", entry_point="parent:main", build_id="fedcba9876543210")
+    rewrite(plain, tmp_path / "anchor.pyz", entry_point="parent:main", build_id="fedcba9876543210")
     with zipfile.ZipFile(tmp_path / "anchor.pyz", "a") as archive:
         archive.writestr("site-packages/parent.py", PARENT)
     environment = {**bare_environment, "PARENT": "1"}

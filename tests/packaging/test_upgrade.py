@@ -208,19 +208,19 @@ def test_the_upgrade_of_a_cluster_that_is_too_old_stops_at_the_first_host(old_ho
 
 
 @pytest.mark.long
-def test_nodes_whose_python_is_not_on_their_path_are_upgraded(tmp_path, pyz, standalone):
+def test_nodes_whose_python_is_not_on_their_path_are_upgraded(tmp_path, plain, standalone):
     """``install`` names such a Python in the unit, where it need not be called ``python3``."""
     python = tmp_path / "python3.x"
     python.symlink_to(Path(sys.executable).resolve())
-    with running_hosts(tmp_path, pyz, pyz, f"env PATH=/nonexistent {python}") as hosts:
-        for file in (pyz, standalone):
+    with running_hosts(tmp_path, plain, plain, f"env PATH=/nonexistent {python}") as hosts:
+        for file in (plain, standalone):
             assert "All hosts run" in hosts.upgrade(file)
 
 
 @pytest.mark.long
-def test_hosts_without_python_keep_the_standalone_file(tmp_path, pyz, standalone):
-    with running_hosts(tmp_path, pyz, standalone, "env PATH=/nonexistent") as hosts:
-        assert re.search("python3.*\nNothing was changed", hosts.upgrade(pyz, code=1))
+def test_hosts_without_python_keep_the_standalone_file(tmp_path, plain, standalone):
+    with running_hosts(tmp_path, plain, standalone, "env PATH=/nonexistent") as hosts:
+        assert re.search("python3.*\nNothing was changed", hosts.upgrade(plain, code=1))
         assert "All hosts run" in hosts.upgrade(standalone)
 
 

@@ -32,6 +32,12 @@ def build(checkout: Path, output: Path, python: Path = PYTHON, *options: str) ->
     run(python, checkout / "build_zipapp.py", "--output", output, *options)
 
 
+def is_standalone(file: Path) -> bool:
+    """Return whether a built file has its own CPython."""
+    with file.open("rb") as opened:
+        return opened.readline() == b"#!/bin/sh\n"
+
+
 def run(*command: str | Path) -> None:
     """Run a command that must succeed."""
     result = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -98,31 +104,45 @@ def unpack_once(factory: pytest.TempPathFactory, name: str, file: Path) -> Path:
 
 
 def copy_cache(cache: Path, destination: Path) -> None:
-    """Copy ``pyz_cache`` or ``standalone_cache``. The next start verifies the copy."""
+    """Copy an unpacked file, such as ``pyz_cache``. The next start verifies the copy."""
     destination.parent.mkdir(parents=True, exist_ok=True)
     run("cp", "-R", cache, destination)
 
 
 @pytest.fixture(scope="session")
 def pyz(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The plain file: ``$TEST_PREBUILT_PYZ``, or a new one."""
-    return Path(os.environ.get("TEST_PREBUILT_PYZ") or build_once(tmp_path_factory, "plain"))
+    """The file that users get: ``$TEST_PREBUILT_PYZ``, or a new one from the default build."""
+    prebuilt = os.environ.get("TEST_PREBUILT_PYZ")
+    return Path(prebuilt or build_once(tmp_path_factory, "default"))
 
 
 @pytest.fixture(scope="session")
-def standalone(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The file with its own CPython: ``$STANDALONE_UNDER_TEST``, or a new one."""
-    named = os.environ.get("STANDALONE_UNDER_TEST")
-    return Path(named or build_once(tmp_path_factory, "standalone", "--standalone"))
+def standalone(pyz: Path) -> Path:
+    """The same file, for tests that depend on its own CPython."""
+    assert is_standalone(pyz), f"{pyz} is a plain file"
+    return pyz
+
+
+@pytest.fixture(scope="session")
+def plain(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The file that uses the host's CPython: ``$TEST_PREBUILT_PLAIN``, or a new one."""
+    prebuilt = os.environ.get("TEST_PREBUILT_PLAIN")
+    return Path(prebuilt or build_once(tmp_path_factory, "plain", "--plain"))
 
 
 @pytest.fixture(scope="session")
 def pyz_cache(tmp_path_factory: pytest.TempPathFactory, pyz: Path) -> Path:
+    """The unpacked ``pyz``, which tests may only copy."""
+    return unpack_once(tmp_path_factory, "default", pyz)
+
+
+@pytest.fixture(scope="session")
+def plain_cache(tmp_path_factory: pytest.TempPathFactory, plain: Path) -> Path:
     """The unpacked plain file, which tests may only copy."""
-    return unpack_once(tmp_path_factory, "plain", pyz)
+    return unpack_once(tmp_path_factory, "plain", plain)
 
 
 @pytest.fixture(scope="session")
 def standalone_cache(tmp_path_factory: pytest.TempPathFactory, standalone: Path) -> Path:
     """The unpacked standalone file, which tests may only copy."""
-    return unpack_once(tmp_path_factory, "standalone", standalone)
+    return unpack_once(tmp_path_factory, "default", standalone)
