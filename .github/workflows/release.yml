@@ -15,6 +15,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6 # for the plain file
+        with:
+          python-version-file: .python-version
       - name: Check that the tag names the version
         run: |
           version=$(python3 -c 'from anchor.settings import VERSION; print(VERSION)')
@@ -33,7 +36,7 @@ jobs:
       - name: Test the files that run on x86-64
         run: |
           python3 -m tests.support.packaging.smoke dist/anchor.pyz
-          dist/anchor-standalone-x86_64.pyz --version
+          python3 -m tests.support.packaging.smoke dist/anchor-standalone-x86_64.pyz
       - name: Write the checksums
         working-directory: dist
         run: sha256sum -- *.pyz > SHA256SUMS

@@ -70,7 +70,7 @@ def find_server(binary: str | os.PathLike[str] | None) -> Server:
         f"the anchor server is not installed (there is no module {missing[0]}, and PATH has "
         "neither anchor.pyz nor this project's anchor). In a checkout of anchor, run "
         f"`python3 build_zipapp.py` and set {BINARY_VARIABLE} to the path of anchor.pyz, or run "
-        "`uv tool install .` or `pip install .`."
+        "`uv tool install --python 3.14 .`."
     )
 
 

@@ -4,11 +4,11 @@
 #
 # Build it with either of these commands:
 #
-#   python3 build_zipapp.py --standalone && docker build -t anchor examples/docker
+#   python3 build_zipapp.py && docker build -t anchor examples/docker
 #   docker build -t anchor -f examples/docker/Dockerfile .
 #
 # The first uses the built file and needs the network only for the base image. The second builds the
-# file inside Docker, from PyPI and conda-forge. So does the first if you omit --standalone.
+# file inside Docker, from PyPI and conda-forge. So does the first after a plain build.
 
 # This Python only runs the build. The image has that of the standalone file.
 FROM python:3.14-slim AS build

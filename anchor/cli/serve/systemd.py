@@ -100,7 +100,7 @@ def interpreter() -> list[str]:
             return [installed]
         raise StartError(
             f"install: {current}: the service cannot access this Python; install {_PYTHON} "
-            "system-wide, or build the file with --standalone"
+            "system-wide, or build the file without --plain"
         )
     alias = current.with_name("python3")
     return [str(alias if alias.resolve() == current else current)]
