@@ -29,6 +29,7 @@ from anchor.conventions.revisions import revision_by_clock
 START = 1_800_000_000
 OLD_FIELDS = {"time", "owner", "schedule", "claimed", "last", "running", "next", "due"}
 SUCCESS, FAILURE, MISS = "success", "failure", "miss"
+_MISSING = -1
 _POLL_SECONDS = 5  # The real second would only make this slower.
 
 
@@ -61,8 +62,10 @@ class ModelOfOldProtocol(TickProtocol):
         self.is_running = False
         await super().leave()
 
-    def _first_record(self, _reading):
-        return Record()
+    async def _read(self, *timeout):
+        """Pass a missing record off as an empty one, in which any time can be claimed."""
+        reading = await super()._read(*timeout)
+        return reading._replace(mod_revision=reading.mod_revision or _MISSING)
 
     def _prepare_claim(self, reading, due_ms):
         claim, record = super()._prepare_claim(reading, due_ms)
@@ -265,9 +268,8 @@ class Host:
     async def txn(self, conditions, operations, **_):
         await self._travel()
         world = self._world
-        succeeded = all(
-            each.get("mod_revision") == {"=": world.mod_revision} for each in conditions
-        )
+        matches = [{"=": world.mod_revision}, {"=": world.mod_revision or _MISSING}]
+        succeeded = all(each.get("mod_revision") in matches for each in conditions)
         if succeeded:
             self._write(operations[0])
         await self._travel()
