@@ -517,13 +517,15 @@ def scan_for(
 
 
 def iterate(
-    iterator: RdictIter, path: Path, prefix: bytes, start: bytes, end: bytes | None = None
+    iterator: RdictIter, path: Path, prefix: bytes, start: bytes | None, end: bytes | None = None
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield the keys with ``prefix`` from ``start`` on, with their records. Raises StorageError.
 
-    ``end`` is the end of the prefix. It stays alive as long as the result, for use as a bound.
+    Without a ``start``, it begins at the iterator's position. ``end`` is the end of the prefix. It
+    stays alive as long as the result, for use as a bound.
     """
-    iterator.seek(max(prefix, start))
+    if start is not None:
+        iterator.seek(max(prefix, start))
     if end is None and prefix.strip(b"\xff"):
         end = prefix_end(prefix)
     get_key, get_value, advance = iterator.key, iterator.value, iterator.next

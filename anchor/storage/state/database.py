@@ -38,6 +38,7 @@ from anchor.storage import rocks
 from anchor.storage.errors import StorageError, translate
 from anchor.storage.state import blobs, separation
 from anchor.storage.state.checkpoint import make_checkpoint
+from anchor.storage.state.empty_ranges import EmptyRanges
 from anchor.storage.state.history_cache import HistoryCache, open_iterator, upper_bound
 from anchor.storage.state.separation import AFTER_BODIES, LargeRecords, RecordCache, is_stub
 from anchor.system.cgroup_limits import memory_bytes
@@ -66,7 +67,8 @@ class RocksState:
         self._open_blob_files(read_only=read_only)
         self._cache.resize(self._records_to_cache())
         self._write_options = rocks.without_wal()
-        self._write_lock = RLock()  # orders ``write`` and ``write_again``
+        self._write_lock = RLock()  # orders ``write``, ``write_again`` and the empty ranges
+        self._empty_ranges = EmptyRanges()
         self._live_limit: tuple[int, int] | None = None  # live and written bytes before relocating
         self.buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
         self.written_bytes = self._flushed_bytes = 0  # since it was opened
@@ -180,6 +182,7 @@ class RocksState:
         point("apply.before")
         try:
             with self._write_lock:
+                self._empty_ranges.note_write(changes)
                 self._rocks.write(batch, self._write_options)
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
@@ -205,19 +208,27 @@ class RocksState:
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        # Without a bound, RocksDB would step over all deleted keys that follow the prefix.
-        end = prefix_end(prefix) if prefix[:1] == KEY_PREFIX else None
-        iterator = open_iterator(self._rocks, ReadOptions(), end or upper_bound(prefix))
-        if prefix == HISTORY_PREFIX:
-            stored = partial(rocks.iterate, iterator, self.path)
-            return self.history_cache.iterate(stored, self._get_stored(APPLIED_KEY), start)
-        if not self.has_stubs:
-            return rocks.iterate(iterator, self.path, prefix, start, end)
-        items = rocks.iterate(iterator, self.path, prefix, max(start, AFTER_BODIES), end)
-        if prefix[:1] not in (b"", KEY_PREFIX):
+        if prefix[:1] == KEY_PREFIX:
+            items = self._iterate_keys(prefix, max(prefix, start))
+        else:
+            iterator = open_iterator(self._rocks, ReadOptions(), upper_bound(prefix))
+            if prefix == HISTORY_PREFIX:
+                stored = partial(rocks.iterate, iterator, self.path)
+                return self.history_cache.iterate(stored, self._get_stored(APPLIED_KEY), start)
+            start = max(start, AFTER_BODIES) if self.has_stubs else start
+            items = rocks.iterate(iterator, self.path, prefix, start)
+        if not self.has_stubs or prefix[:1] not in (b"", KEY_PREFIX):
             return items
         bodies = separation.PinnedBodies(self._rocks, self.path, ReadOptions())
         return separation.with_bodies(items, bodies.get, self.path, self.record_cache.read)
+
+    def _iterate_keys(self, prefix: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        # Without a bound, RocksDB would step over all deleted keys that follow the prefix.
+        end = prefix_end(prefix)
+        with self._write_lock:
+            iterator = open_iterator(self._rocks, ReadOptions(), end)
+            self._empty_ranges.seek(iterator, start)
+        return rocks.iterate(iterator, self.path, prefix, None, end)
 
     def scan(self, start: bytes, *, keys_only: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield all keys from ``start`` on with their records, without caching them."""
