@@ -25,19 +25,13 @@ def main() -> int:
     # These come first, because they affect the remaining imports.
     gc_tuning.raise_threshold()
 
-    from anchor.cli import process, quick  # noqa: PLC0415 - see above
+    from anchor.cli import deferred_imports, process  # noqa: PLC0415 - see above
 
     process.reset_streams_and_signals()
     if os.getpid() == 1:
         from anchor.agent.runner.signals import fork_init  # noqa: PLC0415 - see above
 
         fork_init()
-    try:
-        return quick.run(sys.argv[1:], os.environ)
-    except quick.DeclinedError as declined:
-        idempotency_key = declined.idempotency_key
-    from anchor.cli import deferred_imports  # noqa: PLC0415 - see above
-
     deferred_imports.start()
     from anchor.cli.parse import parse_command_line  # noqa: PLC0415 - see above
     from anchor.cli.usage.help import program_name  # noqa: PLC0415 - see above
@@ -45,7 +39,7 @@ def main() -> int:
     plan = parse_command_line(sys.argv[1:], os.environ, program_name(sys.argv[0]))
     from anchor.cli import run  # noqa: PLC0415 - not needed for parsing
 
-    exit_code = run.execute(plan, idempotency_key)
+    exit_code = run.execute(plan)
     gc_tuning.freeze_and_enable()  # Python would spend 10% of a command on collections at exit.
     process.skip_native_cleanup(exit_code)
     return exit_code

@@ -10,7 +10,6 @@ import importlib
 import os
 import signal
 import sys
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -37,38 +36,28 @@ _MODULES = {
 }
 
 
-def execute(plan: actions.Plan, idempotency_key: str = "") -> int:
-    """Execute the plan and return the exit code. A ``StartError`` prints without a traceback.
-
-    ``idempotency_key`` is that of the plan's write, if :mod:`anchor.cli.quick` has sent it.
-    """
-    if isinstance(plan, actions.RunSubcommand):
-        plan = replace(plan, idempotency_key=idempotency_key)
+def execute(plan: actions.Plan) -> int:
+    """Execute the plan and return the exit code. A ``StartError`` prints without a traceback."""
+    load_imports_if_long_running(plan)
     # These write colors, and escape what they show themselves.
     is_raw = isinstance(plan, actions.RunNode | actions.RunCluster | actions.RunDashboard)
-    if not _is_short(plan):
-        deferred_imports.finish()
     return _report_errors(partial(_execute, plan), is_raw=is_raw)
 
 
-def _is_short(plan: actions.Plan) -> bool:
+def load_imports_if_long_running(plan: actions.Plan) -> None:
+    """Perform the deferred imports, unless the plan is for a short command."""
     if isinstance(plan, actions.RunSubcommand):
-        return load(plan.subcommand).is_short
-    return isinstance(plan, actions.Show | actions.UsageErrors)
+        subcommand = load(plan.subcommand)
+        if subcommand.runs_long(plan):
+            deferred_imports.finish(subcommand.never_uses)
+    elif isinstance(plan, actions.LocalPlan):
+        if plan.runs_long():
+            deferred_imports.finish()
+    elif not isinstance(plan, actions.Show | actions.UsageErrors):
+        deferred_imports.finish()
 
 
-def finish_output(content: bytes) -> int:
-    """Write what :mod:`anchor.cli.quick` could not, and return the exit code."""
-
-    def write() -> int:
-        sys.stdout.buffer.write(content)
-        sys.stdout.buffer.flush()
-        return OK
-
-    return _report_errors(write)
-
-
-def _report_errors(run: Callable[[], int], *, is_raw: bool = False) -> int:
+def _report_errors(run: Callable[[], int], *, is_raw: bool) -> int:
     try:
         if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # as ``process`` has set it
             signal.signal(signal.SIGINT, signal.default_int_handler)

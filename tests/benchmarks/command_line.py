@@ -1,7 +1,7 @@
 """``python -m tests.benchmarks.command_line FILE...``: the CPU time of built files' subcommands.
 
-They run against one node with TLS and a token, and against one without, where
-:mod:`anchor.cli.quick` serves them. Each run is compared with a run of ``BASELINE`` just before it.
+They run against one node with TLS and a token, and against one without.
+Each run is compared with a run of ``BASELINE`` just before it.
 """
 
 import argparse

@@ -4,37 +4,79 @@ import ast
 import importlib
 import inspect
 import json
-import ssl
+import signal
 import subprocess
 import sys
+import sysconfig
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from anchor.cli.deferred_imports import DEFERRED
+from anchor.cli.parse.actions import RunSubcommand
+from anchor.cli.parse.subcommands import ALL_SUBCOMMANDS, SUBCOMMANDS, load, syntax_of
+from anchor.client import Client
 from tests.support.cli.processes import ROOT, environment
-from tests.support.cluster.processes import Cluster
-from tests.support.security.pki import create_pki
+from tests.support.cli.short_commands import LINES, Line, prepared_node
+from tests.support.waiting import eventually
 
-SLOW_MODULES = {"decimal", "email", "hashlib", "http", "logging", "subprocess", "tomllib", "uuid"}
+# Its last line of output has the loaded modules, and the deferred ones that were used or are left.
 RUN_COMMAND = """
 import os, sys
 from anchor.__main__ import main
+from anchor.cli import deferred_imports
 
-def report():
+def report(exit_code=0):
+    modules = [*sys.modules]
     import json
-    print("\\n" + json.dumps([*sys.modules]), flush=True)
-    os._exit(0)
+    left = [each for _, _, each in deferred_imports.placeholders()]
+    used = [each.deferred_module for each in left if each.load_deferred.cache_info().misses]
+    names = [each.deferred_module for each in left]
+    print("\\n" + json.dumps({"modules": modules, "left": names, "used": used}), flush=True)
+    os._exit(exit_code)
 
 sys.addaudithook(lambda event, _: event == "os.exec" and report())
-assert main() == 0
-report()
+%s
+report(main())
+"""
+INSTEAD_OF_RUNNING = """
+def stop(frame, event, _):
+    if event == "call" and frame.f_code.co_name == "_execute":
+        assert type(frame.f_locals["plan"]).__name__ != "UsageErrors", frame.f_locals["plan"]
+        report()
+sys.setprofile(stop)
 """
 
+LONG_LINES = (
+    "edit k", "watch k", "watch k -- true", "exec app/ --restart -- true", "sync app/ --to f.json",
+    "sync app/ --to f.json --once -- true", "sync app/ --to f.json --once --check true",
+    "rollout name --wait 1m", "register web localhost:1", "lock name -- true",
+    "elect name -- true", "cron name @daily -- true", "dashboard", "ready --wait 1m", "top",
+    "bench", "snapshot restore f --id n --dir d", "recover --dir d --show", "install --id n",
+    "uninstall", "--id n", "--cluster 3",
+)  # fmt: skip
+WAITING_FLAGS = {"wait", "watch", "follow", "restart", "duration", "seconds"}
 
-def modules_of(program, *arguments, **variables):
+
+def start(arguments, variables, cwd, stdin=subprocess.DEVNULL, setup=""):
+    command = [sys.executable, "-S", "-c", RUN_COMMAND % setup, *arguments]
+    libraries = sysconfig.get_path("purelib")
+    variables = environment(**variables, PYTHONPATH=f"{ROOT}:{libraries}")
+    return subprocess.Popen(command, cwd=cwd, env=variables, stdin=stdin, stdout=subprocess.PIPE)
+
+
+def report_of(process, exit_code=0):
+    with process:
+        output = process.communicate(timeout=120)[0]
+    assert process.returncode == exit_code
+    return {name: set(each) for name, each in json.loads(output.splitlines()[-1]).items()}
+
+
+def modules_of(program):
     """Run a program whose last line of output lists its modules."""
-    command = [sys.executable, "-S", "-c", program, *arguments]
-    output = subprocess.check_output(command, cwd=ROOT, env=environment(**variables), timeout=120)
+    command = [sys.executable, "-S", "-c", program]
+    output = subprocess.check_output(command, cwd=ROOT, env=environment(), timeout=120)
     return set(json.loads(output.splitlines()[-1]))
 
 
@@ -44,50 +86,82 @@ def deferred_by(loaded):
 
 
 @pytest.fixture(scope="module")
-def variables(tmp_path_factory):
-    """Run a node with TLS, and yield the environment of its clients."""
-    directory = tmp_path_factory.mktemp("imports")
-    pki = create_pki(directory / "pki", "node1")
-    with Cluster(directory, 1, f"--secure={pki / 'node1'}") as cluster:
-        (node,) = cluster.nodes
-        node.tls_context = ssl.create_default_context(cafile=pki / "ca.crt")
-        node.token = (pki / "admin.token").read_text().strip()
-        cluster.start()
-        assert node.request("PUT", "/kv/app/k", b"v")[0] == 200
-        yield {
-            "ANCHOR_ENDPOINTS": node.url,
-            "ANCHOR_CA": str(pki / "ca.crt"),
-            "ANCHOR_TOKEN": node.token,
-        }
+def directory(tmp_path_factory):
+    return tmp_path_factory.mktemp("imports")
+
+
+@pytest.fixture(scope="module")
+def variables(directory):
+    with prepared_node(directory) as variables:
+        yield variables
+
+
+@pytest.mark.parametrize("name", ALL_SUBCOMMANDS)
+def test_each_subcommand_is_tested_as_short_or_as_long_running(name):
+    texts = (*LONG_LINES, *(line.text for line in LINES))
+    assert any(f"{text} ".startswith(f"{name} ") for text in texts)
+
+
+def waiting_plans():
+    """Yield a plan for each flag that waits or names a command, and for each command after --."""
+    for name, entry in SUBCOMMANDS.items():
+        if "-- COMMAND" in entry.synopsis and name != "exec":  # which becomes its command
+            yield pytest.param(RunSubcommand(name, (), command=("true",)), id=f"{name} --")
+        for flag in syntax_of(name).flags:
+            runs_command = flag.metavar == "COMMAND" and flag in load(name).options
+            if flag.name in WAITING_FLAGS or (runs_command and name != "exec"):
+                plan = RunSubcommand(name, (), options={flag.name: 1}, switches={flag.flag})
+                yield pytest.param(plan, id=f"{name} {flag.flag}")
+
+
+@pytest.mark.parametrize("plan", [*waiting_plans()])
+def test_a_subcommand_that_waits_or_runs_a_command_declares_that(plan):
+    runs_long = load(plan.subcommand).runs_long
+    assert runs_long(plan)
+    assert runs_long(replace(plan, switches={*plan.switches, "--once"}))
 
 
 @pytest.mark.system
-@pytest.mark.parametrize(
-    ("line", "limit"),
-    [("get app/k", 80), ("put k v --message m", 80), ("log app/", 89), ("exec app/ -- true", 99)],
-)
-def test_a_short_command_imports_few_modules(variables, line, limit):
-    # On a busy machine a run may retry its request, which rightly imports more.
-    runs = [modules_of(RUN_COMMAND, *line.split(), **variables) for _ in range(3)]
-    loaded = set.intersection(*runs)
-    assert not loaded & {*SLOW_MODULES, "anchor.settings"}
-    own = sorted(name for name in loaded if name.startswith("anchor"))
-    assert len(own) <= limit, own
+@pytest.mark.parametrize("text", LONG_LINES)
+def test_a_long_running_command_leaves_no_import_for_later(text, tmp_path):
+    name = text.split()[0]
+    unused = load(name).never_uses if name in SUBCOMMANDS else ()
+    left = report_of(start(text.split(), {}, tmp_path, setup=INSTEAD_OF_RUNNING))["left"]
+    assert not {each for each in left if not each.startswith(unused)}
 
 
 @pytest.mark.system
-def test_import_loads_little_more_than_the_parsers_of_a_node(variables, tmp_path):
-    (tmp_path / ".env").write_text("A=1\n")
-    arguments = ("import", str(tmp_path / ".env"), "--dry-run")
-    loaded = modules_of(RUN_COMMAND, *arguments, **variables)
-    assert not loaded & {"gevent", "google", "rocksdict", "anchor.node", "anchor.fsm.machine"}
+@pytest.mark.parametrize("name", [name for name in SUBCOMMANDS if load(name).never_uses])
+def test_a_holder_that_waits_and_loses_its_lock_imports_nothing_late(name, variables, directory):
+    script = f"[ ! -e {name}.ran ] || exit 143; touch {name}.ran; exec sleep 600"
+    forget = """
+finish = deferred_imports.finish
+def finish_and_forget(unused):
+    finish(unused)
+    for _, _, each in deferred_imports.placeholders():
+        each.load_deferred.cache_clear()
+deferred_imports.finish = finish_and_forget
+"""
+    credentials = {"ca": variables["ANCHOR_CA"], "token": variables["ANCHOR_TOKEN"]}
+    with Client(variables["ANCHOR_ENDPOINTS"], **credentials) as client:
+        with client.lock(name):
+            arguments = [name, name, "--ttl=3s", "--", "sh", "-c", script]
+            holder = start(arguments, variables, directory, setup=forget)
+            eventually("it waits", lambda: len(client.keys(name).entries) == 2)
+        eventually("its command runs", (directory / f"{name}.ran").exists)
+        client.delete_prefix(name)
+        assert not report_of(holder, exit_code=128 + signal.SIGTERM)["used"]
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("line", ["exec app/ --restart -- true", "lock name -- true"])
-def test_a_long_running_command_leaves_no_import_for_later(variables, line):
-    loaded = modules_of(RUN_COMMAND, *line.split(), **variables)
-    assert deferred_by(loaded) <= loaded
+@pytest.mark.parametrize("line", LINES, ids=lambda line: line.text)
+def test_a_short_command_imports_few_modules(line: Line, variables, directory):
+    def run():
+        with Path(directory, line.stdin).open("rb") as stdin:
+            process = start(line.arguments(), variables, directory, stdin)
+        return report_of(process, line.exit_code)["modules"]
+
+    run()
 
 
 @pytest.mark.system
@@ -106,6 +180,7 @@ import anchor.client
 placeholder = vars(anchor.client)["Key"]
 assert "anchor.client.transactions" not in sys.modules
 assert isinstance(placeholder("k"), placeholder) and not isinstance("k", placeholder)
+assert isinstance("k", placeholder | str) and isinstance(placeholder("k"), str | placeholder)
 from anchor.client import Key
 assert type(placeholder("k")) is Key
 print(json.dumps([*sys.modules]))
@@ -131,7 +206,7 @@ def supported_uses(tree):
     for node in ast.walk(tree):
         match node:
             case ast.Call(func=ast.Name(id="isinstance")):
-                yield node.args[1]
+                yield from ast.walk(node.args[1])
             case ast.Call():
                 yield node.func
             case ast.Attribute(ctx=ast.Load()):

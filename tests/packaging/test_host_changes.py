@@ -199,7 +199,7 @@ def test_a_start_repairs_every_kind_of_damage(host: Host) -> None:
     host.run("--version")
     assert host.files() == intact
 
-    (bytecode,) = packages.glob("anchor/cli/__pycache__/quick.*")
+    (bytecode,) = packages.glob("anchor/cli/__pycache__/run.*")
     bytecode.write_bytes(bytecode.read_bytes()[:100])
     page.unlink()
     assert host.run("get", "key").strip() == "value"

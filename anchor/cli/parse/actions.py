@@ -85,8 +85,6 @@ class RunSubcommand:
     """The ``recipients-file`` of a client's file, which does not itself request encryption."""
     notes: tuple[str, ...] = ()
     """How times without a zone were read."""
-    idempotency_key: str = field(default="", compare=False)
-    """The key with which the subcommand's write was sent already, with an unknown outcome."""
     has_default_endpoints: bool = field(default=False, compare=False)
     """Whether no flag, variable or file has selected a cluster."""
     is_installed_node: bool = False
@@ -143,6 +141,10 @@ class LocalPlan:
     """The base of a local subcommand's plan. The subclass's module executes it, in ``run``."""
 
     warnings: tuple[str, ...] = ()
+
+    def runs_long(self) -> bool:
+        """As in ``Subcommand``. A plan that switches to a user who may lack access counts too."""
+        return False
 
 
 Plan = (

@@ -26,7 +26,7 @@ def token_for(node, name, **grants):
     return json.loads(body)["token"]
 
 
-@pytest.mark.parametrize("has_tls", [True, False])  # Without TLS, `put` takes the fast path.
+@pytest.mark.parametrize("has_tls", [True, False])
 def test_a_user_who_may_only_write_causes_no_denial(tmp_path, monkeypatch, has_tls):
     pki = create_pki(tmp_path / "secure", "node1") if has_tls else None
     with single_node(tmp_path / "data", None, NEWEST_PROTOCOL, pki) as node:

@@ -12,7 +12,7 @@ import textwrap
 import uuid
 from dataclasses import dataclass, replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from anchor.cli.commands.backups.recover_entry import EntryReport
 from anchor.cli.commands.backups.snapshot import RESTORE_OPTIONS, SKIP_HASH_SWITCH
@@ -77,6 +77,10 @@ class RunRecover(LocalPlan):
     confirmed: bool = False
     may_fence: bool = True
     discard_from: int = 0
+
+    @override
+    def runs_long(self) -> bool:
+        return True
 
 
 def run(plan: RunRecover) -> int:

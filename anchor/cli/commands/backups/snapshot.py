@@ -12,7 +12,7 @@ import sys
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from anchor.cli.commands.backups.restore_peers import peers_bootstrap_alone
 from anchor.cli.commands.dispatch import connect
@@ -111,6 +111,10 @@ class RunSnapshot(LocalPlan):
     users: str | None = None
     identity: Path | None = None
     notes: tuple[str, ...] = ()
+
+    @override
+    def runs_long(self) -> bool:
+        return self.action == "restore"
 
 
 def run(plan: RunSnapshot) -> int:

@@ -194,7 +194,7 @@ SUBCOMMANDS = {
             switch("records", "also show the records that rollouts and jobs write"),
         ),
         check=_check, is_read=True, has_prefix=True,
-        is_short=True, offline_option="archive",
+        offline_option="archive",
     ),
     "diff": Subcommand(
         diff, (0, 2),
@@ -211,7 +211,6 @@ SUBCOMMANDS = {
             switch("name-only", "print only the keys, without their values"),
         ),
         check=_check_diff, is_read=True, has_prefix=True,
-        is_short=True,
     ),
 }  # fmt: skip
 

@@ -24,7 +24,6 @@ from anchor.agent.runner import supervisor as supervision
 from anchor.agent.runner.checks import parse_check
 from anchor.agent.runner.command import CommandError, shell_exit_code
 from anchor.agent.runner.signals import drop_signals
-from anchor.cli import deferred_imports
 from anchor.cli.commands.configure.options import (
     DEBOUNCE_OPTION,
     KEEP_CASE_SWITCH,
@@ -62,8 +61,6 @@ MIN_UPTIME_SECONDS = 10.0
 
 def run(client: Client, plan: RunSubcommand) -> int:
     """Run ``exec``, and return the command's exit code unless the command replaces this process."""
-    if "--restart" in plan.switches:
-        deferred_imports.finish()
     reporter = StderrReporter(printable(" ".join(("exec", *plan.operands)), 200))
     command, prefixes = server_of(plan), [*map(os.fsencode, plan.operands)]
     try:
@@ -267,6 +264,6 @@ SUBCOMMANDS = {
         ),
         page="delivery",
         options=_OPTIONS, switches=_SWITCHES, check=_check, has_prefix=True, uses_sessions=True,
-        is_read=True, is_short=True,
+        is_read=True, runs_long=lambda plan: "--restart" in plan.switches,
     ),
 }  # fmt: skip

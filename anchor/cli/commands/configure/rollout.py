@@ -15,7 +15,7 @@ from anchor.agent.delivery.rollout.survey import (
 from anchor.cli.options import value_types
 from anchor.cli.options.loader import did_you_mean
 from anchor.cli.options.options import OWN, Option, switch
-from anchor.cli.parse.subcommands import Subcommand, check_name
+from anchor.cli.parse.subcommands import Subcommand, check_name, with_wait
 from anchor.cli.planned_writes.dialog import show_origin
 from anchor.cli.remote.history import note_restriction
 from anchor.cli.remote.shell_commands import arguments_for, with_program
@@ -254,6 +254,6 @@ SUBCOMMANDS = {
                    "returns to earlier keys"),
             switch("retry", "try a failed change again; needs write access to NAME/"),
         ),
-        check=_check,
+        check=_check, runs_long=with_wait,
     ),
 }  # fmt: skip

@@ -265,6 +265,10 @@ def _check_preview(line: CommandLine, kind: object) -> Iterator[str]:
         yield "--format dir: cannot write to standard output; name a directory"
 
 
+def _runs_long(plan: RunSubcommand) -> bool:
+    return "--once" not in plan.switches or bool(plan.command) or "check" in plan.options
+
+
 SUBCOMMANDS = {
     "sync": Subcommand(
         sync, (1, sys.maxsize),
@@ -315,6 +319,6 @@ SUBCOMMANDS = {
             switch("once", "write once and exit"),
             switch("allow-empty", "write even if there are no keys"),
         ),
-        check=_check_usage, has_prefix=True, is_read=True,
+        check=_check_usage, has_prefix=True, is_read=True, runs_long=_runs_long,
     ),
 }  # fmt: skip

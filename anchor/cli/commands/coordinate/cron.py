@@ -27,7 +27,7 @@ from anchor.cli.options.options import (
     TICK_TIME,
     Option,
 )
-from anchor.cli.parse.subcommands import Subcommand, check_name
+from anchor.cli.parse.subcommands import Subcommand, always, check_name
 from anchor.cli.terminal.errors import fail, print_error, print_line
 from anchor.cli.terminal.journald import INFO
 from anchor.cli.terminal.output import ERROR, LOCKED, USAGE
@@ -169,7 +169,7 @@ SUBCOMMANDS = {
         "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
         "is stopped.",
         examples=("anchor.pyz cron jobs/cleanup '*/5 * * * *' -- ./cleanup.sh",), page="locks",
-        options=CRON_OPTIONS, check=check_name, uses_sessions=True,
+        options=CRON_OPTIONS, check=check_name, uses_sessions=True, runs_long=always,
         extra_operands_hint="Quote the schedule, as in '*/5 * * * *', so that the shell leaves it "
         "alone.",
     ),

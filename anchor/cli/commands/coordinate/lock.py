@@ -23,7 +23,7 @@ from anchor.cli.commands.coordinate import skipped_runs
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import LOCK_TOKEN_VARIABLE, OWN, Option
-from anchor.cli.parse.subcommands import Subcommand, check_name
+from anchor.cli.parse.subcommands import Subcommand, always, check_name
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR, LOCKED
 from anchor.client import Client, ClientError, Lock, Locked, internal
@@ -52,6 +52,12 @@ HOLDER_OPTIONS = (
 
 
 _MIN_CHECK_SECONDS = 0.01  # between checks whether the lock is still held
+# Scripts often lock around a short command, and these would double the time that it takes.
+_NEVER_USED = (
+    "anchor.cli.options", "anchor.cli.parse", "anchor.cli.usage", "anchor.settings", "decimal",
+    "anchor.client.config", "anchor.client.discovery", "anchor.client.ticks",
+    "anchor.conventions.instances",
+)  # fmt: skip
 
 
 def run(client: Client, plan: RunSubcommand) -> int:
@@ -173,6 +179,7 @@ SUBCOMMANDS = {
         "and their tokens only give their order of arrival.",
         examples=("anchor.pyz lock nightly --wait 1m -- ./backup.sh",), page="locks",
         options=(LIMIT_OPTION, *HOLDER_OPTIONS), check=check_name, uses_sessions=True,
+        runs_long=always, never_uses=_NEVER_USED,
     ),
     "elect": Subcommand(
         run, (1, 1),
@@ -181,5 +188,6 @@ SUBCOMMANDS = {
         "again. Exits when the command exits on its own.",
         examples=("anchor.pyz elect scheduler -- ./scheduler",), page="locks",
         options=HOLDER_OPTIONS, check=check_name, uses_sessions=True,
+        runs_long=always, never_uses=_NEVER_USED,
     ),
 }  # fmt: skip

@@ -20,7 +20,7 @@ from anchor.cli.commands.dispatch import connect
 from anchor.cli.commands.running import GRACE_OPTION, StderrReporter, server_of
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
-from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient
+from anchor.cli.parse.subcommands import CommandLine, Subcommand, WithoutClient, always
 from anchor.cli.terminal.errors import fail
 from anchor.cli.terminal.output import ERROR
 from anchor.client.discovery.handles import TTL_SECONDS
@@ -135,7 +135,7 @@ SUBCOMMANDS = {
         "or of SSL_CERT_FILE.",
         examples=("anchor.pyz register web 10.0.0.7:8080 --check tcp -- ./server",),
         page="discovery",
-        options=_OPTIONS, check=_check,
+        options=_OPTIONS, check=_check, runs_long=always,
         extra_operands_hint="Put '--' before the command, and quotes around a check command.",
     ),
 }  # fmt: skip

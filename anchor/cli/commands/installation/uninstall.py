@@ -7,6 +7,7 @@ import shutil
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import override
 
 from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.parse.actions import LocalPlan, Plan
@@ -32,6 +33,10 @@ from anchor.system.file_status import exists
 @dataclass(frozen=True, slots=True)
 class RunUninstall(LocalPlan):
     """Remove the systemd service and keep its data."""
+
+    @override
+    def runs_long(self) -> bool:
+        return True
 
 
 def run(_plan: RunUninstall) -> int:

@@ -434,6 +434,5 @@ SUBCOMMANDS = {
         page="keys",
         options=IMPORT_OPTIONS, switches=IMPORT_SWITCHES, check=_check_import,
         what_to_check="those keys", needs_recipients=lambda flags: "encrypt" in flags.options,
-        is_short=True,
     ),
 }  # fmt: skip

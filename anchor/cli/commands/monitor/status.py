@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
-from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.parse.subcommands import Subcommand, with_wait
 from anchor.cli.remote import installed_node
 from anchor.cli.remote.routes import await_lookup, fetch_from, run_all
 from anchor.cli.terminal.errors import endpoints_hint, fail
@@ -255,6 +255,6 @@ SUBCOMMANDS = {
         "Succeeds only if all endpoints are ready. With --wait, retries for up to TIME, which "
         "suits scripts that start nodes.",
         examples=("anchor.pyz ready --wait 1m",), page="monitoring",
-        options=(WAIT_OPTION,),
+        options=(WAIT_OPTION,), runs_long=with_wait,
     ),
 }  # fmt: skip

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
-from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.parse.subcommands import Subcommand, always
 from anchor.cli.remote.routes import fetch, reading
 from anchor.cli.terminal.output import OK, describe_error, write_json
 from anchor.cli.terminal.printer import write_lines
@@ -93,6 +93,6 @@ SUBCOMMANDS = {
         "shows the last 10 seconds and refreshes until you press q; otherwise it prints the last "
         "minute. PREFIX narrows the keys, prefixes and watchers.",
         examples=("anchor.pyz top",), page="reference-monitoring",
-        options=OPTIONS,
+        options=OPTIONS, runs_long=always,
     ),
 }  # fmt: skip

@@ -23,7 +23,7 @@ from anchor.agent.runner.command import SHELL, require_shell
 from anchor.cli.commands.read_write.keys import check_key
 from anchor.cli.options.options import IDENTITY_OPTION, MESSAGE_OPTION, RECIPIENT_OPTIONS
 from anchor.cli.options.value_types import recipients_file
-from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.parse.subcommands import Subcommand, always
 from anchor.cli.remote.secrets import decrypted, encrypted
 from anchor.cli.terminal.errors import fail, print_error, print_note
 from anchor.cli.terminal.output import (
@@ -267,6 +267,6 @@ SUBCOMMANDS = {
         "only in encrypted form.",
         examples=("anchor.pyz edit app/db/host",), page="keys",
         options=(MESSAGE_OPTION, IDENTITY_OPTION, *RECIPIENT_OPTIONS),
-        check=check_key, what_to_check="the key",
+        check=check_key, what_to_check="the key", runs_long=always,
     ),
 }  # fmt: skip

@@ -258,8 +258,7 @@ def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
         except PreconditionFailed:
             return "the key has just been changed"
     else:
-        is_checked = bool(plan.idempotency_key)  # by the fast path, which has sent the write
-        if is_guarded and not is_checked and _holds_secret(client, key):
+        if is_guarded and _holds_secret(client, key):
             raise plain_text_error(plan, key)
         client.put(key, value, ttl=ttl, message=message)
     return None
@@ -412,7 +411,7 @@ SUBCOMMANDS = {
         examples=("anchor.pyz get app/db/host", "anchor.pyz get --prefix app/"), page="keys",
         options=(AT_OPTION, REVISION_OPTION, IDENTITY_OPTION),
         switches=(PREFIX_SWITCH, NO_DECRYPT_SWITCH),
-        check=check_read, is_read=True, is_short=True,
+        check=check_read, is_read=True,
     ),
     "put": Subcommand(
         put, (1, 2),
@@ -426,7 +425,7 @@ SUBCOMMANDS = {
             switch("if-absent", "write only if the key does not exist"),
             ALLOW_PLAIN_SWITCH, ALLOW_CIPHERTEXT_SWITCH, KEEP_NEWLINE_SWITCH,
         ),
-        check=_check_put, what_to_check="the key", is_short=True,
+        check=_check_put, what_to_check="the key",
     ),
     "del": Subcommand(
         delete, (1, 1),
@@ -436,7 +435,7 @@ SUBCOMMANDS = {
         examples=("anchor.pyz del app/db/host", "anchor.pyz del --prefix app/ --dry-run"),
         page="keys",
         options=(MESSAGE_OPTION,), switches=(PREFIX_SWITCH, DRY_RUN_SWITCH),
-        check=_check_delete, what_to_check="the key", is_short=True,
+        check=_check_delete, what_to_check="the key",
     ),
     "ls": Subcommand(
         list_keys, (0, 1),
@@ -445,6 +444,5 @@ SUBCOMMANDS = {
         "revisions but not its value.",
         examples=("anchor.pyz ls app/",), page="keys",
         options=(AT_OPTION, REVISION_OPTION), check=history_errors, is_read=True, has_prefix=True,
-        is_short=True,
     ),
 }  # fmt: skip

@@ -23,7 +23,7 @@ from anchor.agent.runner.supervisor import JOB, Stopped, Supervisor
 from anchor.cli.commands.read_write.keys import check_read, suggest_prefix
 from anchor.cli.commands.running import StderrReporter, command_of
 from anchor.cli.options.options import PREFIX_SWITCH, WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
-from anchor.cli.parse.subcommands import Subcommand
+from anchor.cli.parse.subcommands import Subcommand, always
 from anchor.cli.remote.history import point_option
 from anchor.cli.terminal.errors import fail, print_error
 from anchor.cli.terminal.output import ERROR, OK, write
@@ -228,6 +228,6 @@ SUBCOMMANDS = {
             "anchor.pyz watch app/ --prefix -- ./reload.sh",
         ),
         page="keys",
-        options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=check_read,
+        options=(SINCE_OPTION,), switches=(PREFIX_SWITCH,), check=check_read, runs_long=always,
     ),
 }  # fmt: skip
