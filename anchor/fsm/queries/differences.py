@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.fsm.bodies import with_value
 from anchor.fsm.encoding.records import HISTORY_PREFIX, KEY_PREFIX, decode_value, unpack_header
 from anchor.fsm.mvcc.records import history_key, last_revision_of, revoked_session, single_change
 from anchor.fsm.queries import window as windows
@@ -20,9 +21,19 @@ from anchor.fsm.queries.selection import Selection, next_changes, record_before
 from anchor.fsm.queries.window import DiffScan, Page, Window, following, in_batches
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from anchor.fsm.queries.source import HistoryRecord, HistorySource, Search
     from anchor.fsm.queries.window import Position
     from anchor.fsm.transaction import KeyRange
+
+type _Records = tuple[bytes | None, bytes | None]  # of a key, at the old and at the new revision
+
+MAX_SHORT_CHAIN = 4
+"""A key with up to this many changes since the old revision needs no search for its records.
+
+Bulk changes leave such keys. ``tests.benchmarks.large_inputs revert`` measures the gain.
+"""
 
 _START, _END = (0, b""), (1, b"")
 _KEY_COST = 10  # in the microseconds of ``HistorySource.charge``
@@ -54,30 +65,65 @@ def read_differences(source: HistorySource, query: DifferencesQuery) -> Page[Dif
     size_bytes, resume = 0, query.position
     while True:
         positions, resume = _find_positions(source, selection, query._replace(position=resume))
-        for batch in in_batches(positions):
-            keys = [stored_key for _, stored_key in batch]
-            after_old, after_new = (
-                next_changes(source, selection, dict.fromkeys(keys, revision), revision + 1)
-                for revision in (query.old, query.new)
-            )
-            for stored_key in keys:
-                if len(differences) == query.limit or size_bytes >= windows.PAGE_BYTES:
-                    return Page(differences, (0, stored_key))
-                old = record_before(source, stored_key, after_old.get(stored_key))
-                new = record_before(source, stored_key, after_new.get(stored_key))
-                is_selected = query.with_expiring or is_permanent(old) or is_permanent(new)
-                if is_selected and _content(old) != _content(new):
-                    differences.append(Difference(stored_key[len(KEY_PREFIX) :], old, new))
-                    size_bytes += len(stored_key) + len(old or b"") + len(new or b"")
-                source.charge(_KEY_COST)
+        records = _records_of(source, selection, query, positions)
+        for _, stored_key in positions:
+            if len(differences) == query.limit or size_bytes >= windows.PAGE_BYTES:
+                return Page(differences, (0, stored_key))
+            old, new = next(records)
+            is_selected = query.with_expiring or is_permanent(old) or is_permanent(new)
+            if is_selected and _differ(old, new):
+                differences.append(Difference(stored_key[len(KEY_PREFIX) :], old, new))
+                size_bytes += len(stored_key) + len(old or b"") + len(new or b"")
+            source.charge(_KEY_COST)
         if resume is None or source.is_overdue or len(differences) == query.limit:
             return Page(differences, resume)
 
 
-def _content(record: bytes | None) -> tuple[bytes, tuple[int, bytes] | None] | None:
+def _records_of(
+    source: HistorySource, selection: Selection, query: DifferencesQuery, positions: list[Position]
+) -> Iterator[_Records]:
+    """Yield the records of each key. From the first long chain on, a search finds them."""
+    done = 0
+    for _, stored_key in positions:
+        if (records := _along_short_chain(source, query, stored_key)) is None:
+            break
+        yield records
+        done += 1
+    for batch in in_batches(positions[done:]):
+        keys = [stored_key for _, stored_key in batch]
+        after_old, after_new = (
+            next_changes(source, selection, dict.fromkeys(keys, revision), revision + 1)
+            for revision in (query.old, query.new)
+        )
+        for stored_key in keys:
+            old = record_before(source, stored_key, after_old.get(stored_key))
+            yield old, record_before(source, stored_key, after_new.get(stored_key))
+
+
+def _along_short_chain(
+    source: HistorySource, query: DifferencesQuery, stored_key: bytes
+) -> _Records | None:
+    """Return a key's records, or None if it has changed too often since the old revision."""
+    old = new = source.get(stored_key)
+    revision, changes = source.written_at(stored_key, old), 0
+    while revision > query.old:
+        if (changes := changes + 1) > MAX_SHORT_CHAIN:
+            return None
+        _, old = source.stored_change(stored_key, revision)
+        if revision > query.new:
+            new = old
+        revision = source.written_at(stored_key, old, revision)
+    return with_value(stored_key, old, source.get), with_value(stored_key, new, source.get)
+
+
+def _differ(old: bytes | None, new: bytes | None) -> bool:
+    if old is None or new is None:
+        return old is not new
+    return _content(old) != _content(new)
+
+
+def _content(record: bytes) -> tuple[bytes, tuple[int, bytes] | None]:
     """Return what counts as a difference: the value, and the TTL or the session."""
-    if record is None:
-        return None
     entry = decode_value(record)
     return entry.value, entry.expiry and (entry.expiry.ttl_ms, entry.expiry.session)
 
@@ -127,7 +173,7 @@ def _came_and_went(
     source: HistorySource, query: DifferencesQuery, stored_key: bytes, revision: int
 ) -> bool:
     """Return whether a change deletes a key whose first change in the query has created it."""
-    is_deletion, previous, _ = source.change(stored_key, revision)
+    is_deletion, previous = source.stored_change(stored_key, revision)
     if not is_deletion or revision > query.new:
         return False
     _, _, _, created_at, _ = unpack_header(previous or b"")

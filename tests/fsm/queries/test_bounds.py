@@ -1,6 +1,6 @@
 """The work and the size of a page are bounded, and damaged records are reported."""
 
-from itertools import pairwise
+from itertools import batched, pairwise
 
 import pytest
 
@@ -11,6 +11,7 @@ from anchor.fsm import (
     Lifetime,
     MalformedStateError,
     OpenSession,
+    Put,
     Transaction,
     Write,
     session_id,
@@ -63,6 +64,21 @@ def test_the_diff_of_a_small_prefix_skips_the_other_changes(busy):
     keys = [each.key for each in read_all(read_differences, store, query)]
     assert keys == [b"app/a", b"app/b", b"app/gone"]
     assert store.reads < ROUNDS / 2
+
+
+@pytest.mark.parametrize("values", [[b"1"], [b"1", b"2"], [b"1", None]], ids=str)
+def test_the_diff_of_a_bulk_change_looks_up_each_key_once(values, monkeypatch):
+    history, keys = History(), [b"app/%04d" % number for number in range(ROUNDS)]
+    for value in values:
+        before = history.machine.revision
+        for batch in batched(keys, 100, strict=True):
+            writes = (DeleteRange(key) if value is None else Put(key, value) for key in batch)
+            history.apply(Transaction((), tuple(writes), ()))
+    looked_up, get = [], HistorySource.get
+    monkeypatch.setattr(HistorySource, "get", lambda *call: looked_up.append(call[1]) or get(*call))
+    query = DifferencesQuery((prefix_range(b"app/"),), before, history.machine.revision)
+    assert [each.key for each in read_all(read_differences, history.view(), query)] == keys
+    assert len(looked_up) == len(keys)
 
 
 def test_a_short_range_skips_the_other_keys(busy):
