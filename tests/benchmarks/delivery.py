@@ -4,6 +4,9 @@ One ``sync`` follows 100 keys on an idle cluster of three nodes. The latency run
 a put until the file has the value. The memory is the RSS of all processes of ``sync`` after the
 changes and an idle time, during which the cluster's revisions are counted. Set ``FILE_UNDER_TEST``
 to measure a built ``anchor.pyz``.
+
+The last line is the CPU time of an idle ``sync`` of 3,000 keys to a directory, from a node with
+TLS. Its target is 0.5% of a core.
 """
 
 import argparse
@@ -11,15 +14,19 @@ import os
 import subprocess
 import tempfile
 import time
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import median
 
+from anchor.agent.delivery.reconciler import RECHECK_SECONDS
 from anchor.client import Client
+from tests.benchmarks.harness.wrk import cpu_seconds
+from tests.benchmarks.large_inputs import Inputs
 from tests.support.cluster.processes import command, running_cluster
 from tests.support.waiting import eventually
 
-KEYS = 100
+KEYS, DIRECTORY_KEYS = 100, 3000
+IDLE_PASSES = 6
 PAUSE_SECONDS = 0.5  # between changes, so that they are not one burst
 POLL_SECONDS = 0.002
 TEMPLATE = "{% for name, value in keys.items() %}{{ name }} {{ value }};\n{% endfor %}"
@@ -42,9 +49,8 @@ def rss_bytes(process_id):
 
 
 @contextmanager
-def syncing(endpoints, path, flags):
+def syncing(variables, path, flags):
     line = [*command(), "sync", "app/", "--to", str(path), *flags, "--", "true"]
-    variables = {**os.environ, "ANCHOR_ENDPOINTS": endpoints}
     with subprocess.Popen(line, env=variables, stdout=subprocess.DEVNULL) as process:
         try:
             eventually("sync writes the file", path.exists)
@@ -75,6 +81,19 @@ def measure(client, process, path, arguments):
     )
 
 
+def idle_share_of_a_core() -> float:
+    """Return what ``sync`` to a directory costs, once it has read its new files."""
+    with ExitStack() as stack:
+        inputs = Inputs(stack, DIRECTORY_KEYS)
+        assert inputs.keys == "app/"
+        path = inputs.directory / "synced"
+        process = stack.enter_context(syncing(inputs.variables, path, ("--format", "dir")))
+        time.sleep(3.5 * RECHECK_SECONDS)
+        before, seconds = cpu_seconds(process.pid), IDLE_PASSES * RECHECK_SECONDS
+        time.sleep(seconds)
+        return (cpu_seconds(process.pid) - before) / seconds
+
+
 def main():
     parser = argparse.ArgumentParser("python -m tests.benchmarks.delivery", description=__doc__)
     parser.add_argument("--changes", type=int, default=20, help="per variant (20)")
@@ -82,6 +101,7 @@ def main():
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name, running_cluster(Path(name), 3) as cluster:
         endpoints = ",".join(node.url for node in cluster.nodes)
+        variables = {**os.environ, "ANCHOR_ENDPOINTS": endpoints}
         template = Path(name, "app.j2")
         template.write_text(TEMPLATE)
         with Client(endpoints) as client:
@@ -90,8 +110,9 @@ def main():
             for number, (title, flags) in enumerate(VARIANTS.items()):
                 path = Path(name, f"app{number}.conf")
                 filled = [flag.format(template=template) for flag in flags]
-                with syncing(endpoints, path, filled) as process:
+                with syncing(variables, path, filled) as process:
                     print(f"{title:19}{measure(client, process, path, arguments)}", flush=True)
+    print(f"{'Directory':19}idle: {idle_share_of_a_core():.2%} of a core")
 
 
 if __name__ == "__main__":

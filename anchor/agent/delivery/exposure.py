@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from anchor.agent.delivery.target import DeliveryError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from anchor.agent.delivery.files import Content
     from anchor.agent.delivery.source import Input
@@ -29,17 +29,18 @@ def exposed_files(
     keys: Input,
     render: Callable[[Input], Content],
     mode: int | None,
-    mode_of: Callable[[str], int],
+    modes_of: Callable[[Iterable[str]], list[int]],
 ) -> list[str]:
     """Return the names of the files that must not get this content. A single file's name is "".
 
-    ``keys`` are still encrypted, and ``mode`` is ``--mode``. ``mode_of`` returns the present mode
-    of a file, or 0 if there is none.
+    ``keys`` are still encrypted, and ``mode`` is ``--mode``. ``modes_of`` returns the present mode
+    of each file, or 0 if there is none.
     """
     if not keys.encrypted_names or (mode or 0) & stat.S_IROTH:
         return []
     files = _by_name(content)
-    if not (readable := [name for name in files if mode_of(name) & stat.S_IROTH]):
+    modes = zip(files, modes_of(files), strict=True)
+    if not (readable := [name for name, each in modes if each & stat.S_IROTH]):
         return []
     try:
         public = _by_name(render(_without_secrets(keys)))

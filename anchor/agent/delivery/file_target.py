@@ -91,7 +91,7 @@ class FileTarget:
         """Raise DeliveryError if a world-readable file would get or keep a secret."""
         destination = self.journal.destination
         if names := exposed_files(
-            content, keys, self.render, destination.mode, destination.mode_of
+            content, keys, self.render, destination.mode, destination.modes_of
         ):
             paths = printable(shlex.join(str(self._path / name) for name in names), 1000)
             raise DeliveryError(

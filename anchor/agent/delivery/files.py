@@ -2,6 +2,11 @@
 
 All new files are first written and synced under hidden names, and only then renamed. A full disk
 therefore changes nothing. A file keeps its mode, owner and extended attributes.
+
+``sync`` compares its files every few seconds, but does not read one whose status is as before. A
+program can set the modification time, but not the change time. That time has a granularity, so a
+status counts only if the file was read well after the status was first seen. The file system's
+clock is never compared with ours, because it may be another host's.
 """
 
 from __future__ import annotations
@@ -16,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.agent.delivery.target import DeliveryError
+from anchor.client.clock import clock
 from anchor.conventions.files import MAX_WRITTEN_BYTES, read_bytes
 from anchor.conventions.text import printable
 from anchor.formats.keys import Keys, RenderError
@@ -25,7 +31,7 @@ from anchor.system.file_access import copy_extended_attributes
 from anchor.system.file_status import exists, is_dir, is_file
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
 type Content = bytes | dict[str, bytes]
 """That of a file, or those of a directory's files by their relative paths."""
@@ -33,6 +39,10 @@ type Content = bytes | dict[str, bytes]
 PRIVATE = 0o600
 OWN_PREFIX = ".anchor-"
 """Begins the names of our own files, which a pattern such as ``*.conf`` does not match."""
+
+GRANULARITY_SECONDS = 3.0  # exceeds that of the timestamps of every file system; FAT has 2 s
+REREAD_SECONDS = 600.0
+"""Each file is read this often anyway, because a write through ``mmap`` may change no timestamp."""
 
 _ADVICE = {
     errno.EBUSY: "a file that is a mount point cannot be replaced, so mount its directory instead",
@@ -51,6 +61,41 @@ class File(NamedTuple):
     mode: int
     user: int = -1
     group: int = -1
+
+
+class _Reading(NamedTuple):
+    """A file had ``data`` at ``read_at``, and has had its ``stamp`` since ``first_seen_at``."""
+
+    stamp: tuple[int, ...]
+    data: bytes
+    first_seen_at: float
+    read_at: float
+
+    def is_current(self, now: float) -> bool:
+        """Return whether a file that still has the stamp is taken to have the data too."""
+        is_settled = self.read_at - self.first_seen_at >= GRANULARITY_SECONDS
+        return is_settled and now - self.read_at < REREAD_SECONDS
+
+
+class _Locator:
+    """Finds the files of a destination during one pass, which checks each directory only once."""
+
+    def __init__(self, path: Path) -> None:
+        self._root = os.path.realpath(path)
+        self._directories = {""}  # the relative names of those that were checked
+
+    def locate(self, name: str) -> tuple[str, os.stat_result | None]:
+        """Return a name's path, and its status if it is a regular file. Raises DeliveryError."""
+        path = f"{self._root}/{name}" if name else self._root
+        if name.startswith(OWN_PREFIX):
+            raise DeliveryError(f"cannot write {path}: names with {OWN_PREFIX} are reserved")
+        directory = name.rpartition("/")[0]
+        while directory not in self._directories:
+            _status_inside(self._root, directory, path)
+            self._directories.add(directory)
+            directory = directory.rpartition("/")[0]
+        status = _status_inside(self._root, name, path)
+        return path, status if status and stat.S_ISREG(status.st_mode) else None
 
 
 def render(kind: str, keys: Keys, *, typed: bool = False, keep_case: bool = False) -> Content:
@@ -106,6 +151,7 @@ class Destination:
         self.path = path
         self.is_directory = is_directory
         self.mode = PRIVATE if mode is None else mode  # of new files
+        self._readings: dict[str, _Reading] = {}  # of the files that were last found to be right
 
     @property
     def real_path(self) -> Path:
@@ -126,22 +172,41 @@ class Destination:
 
     def read(self, name: str) -> File | None:
         """Return a file, or None if no regular file has that name."""
-        path = self._path_of(name)
-        if (status := _status_of(path)) is None:
-            return None
-        data = read_bytes(path, MAX_WRITTEN_BYTES)
-        return File(data, stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
+        path, status = _Locator(self.path).locate(name)
+        return None if status is None else _read(path, status)
 
-    def mode_of(self, name: str) -> int:
-        """Return a file's present mode, or 0 if no regular file has that name."""
-        status = _status_of(self._path_of(name))
-        return stat.S_IMODE(status.st_mode) if status else 0
+    def modes_of(self, names: Iterable[str]) -> list[int]:
+        """Return each file's present mode, or 0 if no regular file has that name."""
+        located = map(_Locator(self.path).locate, names)
+        return [stat.S_IMODE(status.st_mode) if status else 0 for _, status in located]
 
     def differences(self, files: Mapping[str, File | None]) -> dict[str, File | None]:
         """Return the present state of those files whose content is not as given."""
         self.check_type()
-        present = ((name, self.read(name)) for name in files)
-        return {name: old for name, old in present if _data(old) != _data(files[name])}
+        locator, readings = _Locator(self.path), {}
+        found: dict[str, File | None] = {}
+        for name, file in files.items():
+            path, status = locator.locate(name)
+            if status is None:
+                if file is not None:
+                    found[name] = None
+            elif file is not None and (reading := self._match(name, path, status, file.data)):
+                readings[name] = reading
+            else:
+                found[name] = _read(path, status)
+        self._readings = readings
+        return found
+
+    def _match(self, name: str, path: str, status: os.stat_result, data: bytes) -> _Reading | None:
+        """Return the reading which shows that a file has this data, or None if it has other."""
+        stamp = status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+        now = first_seen_at = clock()
+        if (last := self._readings.get(name)) and (last.stamp, last.data) == (stamp, data):
+            if last.is_current(now):
+                return last
+            first_seen_at = last.first_seen_at
+        is_same = read_bytes(path, MAX_WRITTEN_BYTES) == data
+        return _Reading(stamp, data, first_seen_at, now) if is_same else None
 
     def write(self, files: Mapping[str, File | None]) -> None:
         """Durably replace the files that differ, and delete those that are None."""
@@ -149,12 +214,15 @@ class Destination:
 
     def replace(self, files: Mapping[str, File | None]) -> None:
         """Like ``write``, but also for files that have this content already."""
-        changed = {self._path_of(name): file for name, file in files.items()}
+        locator = _Locator(self.path)
+        changed = {Path(locator.locate(name)[0]): file for name, file in files.items()}
         root = self.real_path if self.is_directory else self.real_path.parent
         if self.is_directory and not exists(root):
             self._make_directory(root)
             fsync.sync_directory(root.parent)
         staged: dict[Path, Path] = {}
+        below = {path.parent: path for path in changed}  # a file of each directory
+        parents = {directory: _parents_below(root, path) for directory, path in below.items()}
         try:
             for path, file in changed.items():
                 if file is not None:
@@ -164,14 +232,14 @@ class Destination:
                 _delete(root, path)
             for path, temporary in staged.items():
                 with explained(path):
-                    for parent in reversed(_parents_below(root, path)):
+                    for parent in reversed(parents[path.parent]):
                         self._make_directory(parent)
                     temporary.replace(path)
         except BaseException:
             for temporary in staged.values():
                 _remove(temporary)
             raise
-        directories = {each for path in changed for each in (root, *_parents_below(root, path))}
+        directories = {each for chain in parents.values() for each in (root, *chain)}
         for directory in filter(is_dir, directories):
             fsync.sync_directory(directory)
 
@@ -199,15 +267,6 @@ class Destination:
     def _temporary_name(self, number: int) -> str:
         return f"{OWN_PREFIX}{os.getpid()}-{number}.{self.path.name}"
 
-    def _path_of(self, name: str) -> Path:
-        path = self.real_path / name
-        if name.startswith(OWN_PREFIX):
-            raise DeliveryError(f"cannot write {path}: names with {OWN_PREFIX} are reserved")
-        if name.startswith("/") or Path(os.path.realpath(path)) != path:
-            reason = "it could lead out of the directory; remove the symbolic link in its path"
-            raise DeliveryError(f"cannot write {path}: {reason}")
-        return path
-
     def _make_directory(self, path: Path) -> None:
         """Create a directory that those can enter who may read the new files."""
         if not is_dir(path):
@@ -216,12 +275,26 @@ class Destination:
             path.chmod(path.stat().st_mode & stat.S_ISGID | 0o700 | readers | readers >> 2)
 
 
-def _data(file: File | None) -> bytes | None:
-    return None if file is None else file.data
+def _read(path: str, status: os.stat_result) -> File:
+    data = read_bytes(path, MAX_WRITTEN_BYTES)
+    return File(data, stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid)
 
 
 def _parents_below(root: Path, path: Path) -> list[Path]:
     return [root / parent for parent in path.relative_to(root).parents[:-1]]
+
+
+def _status_inside(root: str, name: str, file: str) -> os.stat_result | None:
+    """Return the status of a file or of one of its directories, unless the name leads out."""
+    try:
+        status = os.lstat(f"{root}/{name}" if name else root)
+    except FileNotFoundError, NotADirectoryError:
+        status = None
+    is_link = status is not None and stat.S_ISLNK(status.st_mode)
+    if is_link or name.startswith("/") or name.rpartition("/")[2] == "..":
+        reason = "it could lead out of the directory; remove the symbolic link in its path"
+        raise DeliveryError(f"cannot write {file}: {reason}")
+    return status
 
 
 def _status_of(path: Path) -> os.stat_result | None:

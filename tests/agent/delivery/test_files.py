@@ -1,15 +1,20 @@
 """Atomic files and directories, and the journal of their changes."""
 
 import os
+import shutil
 import stat
 import threading
+from types import SimpleNamespace
 
 import pytest
 
+from anchor.agent.delivery import files
 from anchor.agent.delivery.files import Destination, write_destination
 from anchor.agent.delivery.journal import Journal
+from anchor.agent.delivery.reconciler import RECHECK_SECONDS
 from anchor.agent.delivery.target import DeliveryError
 from anchor.system import fsync
+from tests.support.waiting import eventually
 
 
 def mode_of(path):
@@ -107,3 +112,120 @@ def test_a_damaged_journal_is_named(tmp_path):
     (tmp_path / ".anchor-d.state").write_text("[")
     with pytest.raises(DeliveryError, match=r"\.anchor-d\.state is damaged; remove it"):
         deliver(tmp_path / "d", {})
+
+
+class IdleDirectory:
+    """A destination that is compared in virtual time. ``reads`` has the paths of the last pass."""
+
+    def __init__(self, path, monkeypatch):
+        self.path, self.now, self.reads = path, 0.0, []
+        read_bytes = files.read_bytes
+        monkeypatch.setattr(files, "clock", lambda: self.now)
+        monkeypatch.setattr(
+            files, "read_bytes", lambda *call: self.reads.append(call[0]) or read_bytes(*call)
+        )
+        self.destination = Destination(path, None, is_directory=True)
+        self.content = {f"a/b{number // 10}/{number}": b"good" for number in range(30)}
+        self.destination.write(self.destination.files_of(self.content))
+
+    def compare_after(self, *pauses):
+        """Compare after each of these seconds, and return the names that differ in the end."""
+        for seconds in pauses:
+            self.now += seconds
+            self.reads.clear()
+            found = self.destination.differences(self.destination.files_of(self.content))
+        return list(found)
+
+
+@pytest.fixture
+def idle(tmp_path, monkeypatch):
+    return IdleDirectory(tmp_path / "d", monkeypatch)
+
+
+@pytest.fixture
+def frozen_timestamps(monkeypatch):
+    """Make all changes happen within the granularity of the file system's clock."""
+    lstat = os.lstat
+
+    def coarse(path):
+        status = lstat(path)
+        fields = {name: getattr(status, name) for name in dir(status) if name.startswith("st_")}
+        return SimpleNamespace(**fields | {"st_mtime_ns": 0, "st_ctime_ns": 0})
+
+    monkeypatch.setattr(os, "lstat", coarse)
+
+
+def test_an_idle_pass_reads_no_file_and_checks_each_path_once(idle, monkeypatch):
+    idle.compare_after(0, RECHECK_SECONDS)
+    paths, lstat = [], os.lstat
+    monkeypatch.setattr(os, "lstat", lambda path: paths.append(path) or lstat(path))
+    assert (idle.compare_after(RECHECK_SECONDS), idle.reads) == ([], [])
+    assert len(paths) == len(set(paths))
+
+
+def edit_and_restore_the_time(path):
+    before = path.stat()
+
+    def edit():
+        path.write_bytes(b"evil")
+        os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+        return path.stat().st_ctime_ns != before.st_ctime_ns
+
+    eventually("the file system's clock advances, as the virtual one has", edit)
+
+
+def replace_and_keep_the_time(path):
+    (other := path.with_name("other")).write_bytes(b"evil")
+    shutil.copystat(path, other)
+    other.replace(path)
+
+
+def replace_by_a_directory(path):
+    path.unlink()
+    path.mkdir()
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [edit_and_restore_the_time, replace_and_keep_the_time, replace_by_a_directory, os.unlink],
+)
+def test_an_idle_pass_finds_a_damaged_file(idle, damage):
+    idle.compare_after(0, RECHECK_SECONDS, RECHECK_SECONDS)
+    damage(idle.path / "a/b0/1")
+    assert idle.compare_after(RECHECK_SECONDS) == ["a/b0/1"]
+    assert idle.compare_after(RECHECK_SECONDS, RECHECK_SECONDS) == ["a/b0/1"]
+
+
+def test_an_idle_pass_finds_a_changed_key(idle):
+    idle.compare_after(0, RECHECK_SECONDS, RECHECK_SECONDS)
+    idle.content["a/b0/1"] = b"next"
+    assert idle.compare_after(0) == ["a/b0/1"]
+
+
+def test_an_idle_pass_rejects_a_directory_that_has_become_a_link(idle, tmp_path):
+    idle.compare_after(0, RECHECK_SECONDS, RECHECK_SECONDS)
+    (idle.path / "a").rename(tmp_path / "elsewhere")
+    (idle.path / "a").symlink_to(tmp_path / "elsewhere")
+    with pytest.raises(DeliveryError, match="symbolic link"):
+        idle.compare_after(RECHECK_SECONDS)
+
+
+def test_a_new_mode_shows_at_once(idle):
+    idle.compare_after(0, RECHECK_SECONDS, RECHECK_SECONDS)
+    (idle.path / "a/b0/1").chmod(0o644)
+    assert idle.destination.modes_of(["a/b0/0", "a/b0/1", "a/b0"]) == [0o600, 0o644, 0]
+
+
+@pytest.mark.usefixtures("frozen_timestamps")
+def test_an_edit_within_the_granularity_of_the_timestamps_is_found(idle):
+    idle.compare_after(0, 1, 1)
+    (idle.path / "a/b0/1").write_bytes(b"evil")
+    assert idle.compare_after(RECHECK_SECONDS) == ["a/b0/1"]
+
+
+@pytest.mark.usefixtures("frozen_timestamps")
+def test_an_edit_that_changes_no_timestamp_is_found_eventually(idle):
+    idle.compare_after(0, RECHECK_SECONDS)
+    (idle.path / "a/b0/1").write_bytes(b"evil")
+    assert idle.compare_after(RECHECK_SECONDS) == []
+    assert idle.compare_after(files.REREAD_SECONDS) == ["a/b0/1"]

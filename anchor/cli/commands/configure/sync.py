@@ -126,7 +126,7 @@ def _preview(
         raise NoKeysError("there are no keys; --allow-empty would print the content without any")
     renderer = _renderer(plan, reporter)
     content = renderer(decrypted(keys, plan.options.get("identity")))
-    if exposed_files(content, keys, renderer, plan.options.get("mode"), lambda _: _output_mode()):
+    if exposed_files(content, keys, renderer, plan.options.get("mode"), lambda _: [_output_mode()]):
         raise DeliveryError(
             "standard output is a file in which every user could read a decrypted secret; "
             "name a new file with --to, which makes it private, or allow that with --mode 644"
