@@ -13,6 +13,7 @@ import argparse
 import base64
 import json
 import os
+import secrets
 import shlex
 import subprocess
 import sys
@@ -74,7 +75,7 @@ ROWS = {
     "decrypt": "decrypt --file {secrets_file} --identity {identity}",
     "reencrypt of a file": "reencrypt --file {secrets_file} {reencryption}",
     "reencrypt of a workspace": "reencrypt --file {workspace} {reencryption}",
-    "snapshot save": "snapshot save {backup}.$$",
+    "snapshot save": "snapshot save {backup}.$$ {twins.flags}",
     "snapshot restore": "snapshot restore {backup} --id a --dir $(mktemp -dp .)",
     "put": "put value < {value_file}",
     "txn": "txn {txn_file}",
@@ -100,6 +101,12 @@ PEERS = {
     "items": ("aetcd", "{items} aetcd {large_values} {count}"),
     "items with asyncio": ("aetcd", "{items} aetcd {large_values} {count}"),
     "get": ("etcdctl", "{etcdctl} get {etcd_keys} --prefix"),
+    "snapshot save": ("etcdctl", "{twins.etcdctl} snapshot save {etcd_backup}.$$"),
+    "snapshot restore": (
+        "etcdctl",
+        "{twins.etcdctl} snapshot restore {etcd_backup} --data-dir $(mktemp -dp .)",
+    ),
+    "del": ("etcdctl", "{etcdctl} del {fresh_etcd_keys} --prefix"),
     "reencrypt of a prefix": (
         "import --encrypt",
         "{anchor} import {few_lines} --prefix {fresh_prefix} --encrypt '*' --recipient {recipient}",
@@ -215,6 +222,10 @@ class Inputs:
     @cached_property
     def etcd_keys(self) -> str:
         return self._store_in_etcd("app/", self._settings("old"))
+
+    @property
+    def fresh_etcd_keys(self) -> str:
+        return self._store_in_etcd("fresh/", self._settings("old"))
 
     @cached_property
     def large_values(self) -> str:
@@ -367,11 +378,30 @@ class Inputs:
         return self._store("secrets/", {str(n): self._secret for n in range(self.few)})
 
     @cached_property
+    def twins(self) -> Inputs:
+        """Another node and an etcd, which have only the same keys, with random values of 1 KiB."""
+        twins = Inputs(self._stack, self.count)
+        values = {name: secrets.token_urlsafe(768) for name in self._settings("")}
+        twins._store("app/", values)
+        twins._store_in_etcd("app/", values)
+        self.servers += twins.servers
+        return twins
+
+    @property
+    def flags(self) -> str:
+        files = f"--ca={self._pki / CA_FILE}", f"--token-file={self._pki / 'admin.token'}"
+        return shlex.join([f"--endpoints={self.node.url}", *files])
+
+    @cached_property
     def backup(self) -> Path:
-        path = self.directory / "all.backup"
-        assert self.keys
-        self._run("snapshot", "save", path)
-        return path
+        self.twins._run("snapshot", "save", self.directory / "all.backup")
+        return self.directory / "all.backup"
+
+    @cached_property
+    def etcd_backup(self) -> Path:
+        line = [*shlex.split(self.twins.etcdctl), "snapshot", "save", self.directory / "etcd.db"]
+        subprocess.run(line, check=True, capture_output=True)
+        return self.directory / "etcd.db"
 
 
 class Cost(NamedTuple):
