@@ -148,7 +148,7 @@ def check_proxies(proxies, page, shell):
 
 
 LOSE_ONE_TERM = """
-import asyncio
+import contextlib, socket
 from anchor.client import aio
 
 terms = []
@@ -160,7 +160,14 @@ async def work():
         await asyncio.Event().wait()
     return "led " + "again"
 
-print(asyncio.run(lead(aio.Client(), work)))
+async def main():
+    with socket.socket() as closed, contextlib.suppress(TimeoutError):
+        closed.bind(("127.0.0.1", 0))
+        unreachable = aio.Client(f"127.0.0.1:{closed.getsockname()[1]}", timeout=0.1)
+        await asyncio.wait_for(lead(unreachable, work), 1)
+    print(await lead(aio.Client(), work))
+
+asyncio.run(main())
 """
 
 
