@@ -13,8 +13,9 @@ Python that runs it.
 
 That is the plain file. By default, ``.build/standalone.py`` adds the interpreter itself.
 
-The file has no bytecode, which would add 6 MB: the launcher compiles it. The build
-is reproducible: the same checkout and zlib give the same bytes.
+``.build/bundling.py`` adds the bytecode, and moves the packages into an inner archive. The build is
+reproducible: the same checkout and zlib give the same bytes. The plain file also depends on the
+release of the Python that compiles it.
 
 Annotations are quoted so that Python 3.6 and later can parse this file and look for a newer one.
 """
@@ -53,7 +54,7 @@ from environments import (
 from interpreters import GLIBC, MACHINES, check_has_wheels, switch_if_needed
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from typing import Any
 
     from archives import Files
 
@@ -213,11 +214,13 @@ def build(output: Path, arch: "str | None" = None, *, is_standalone: bool = Fals
             import standalone  # noqa: PLC0415 - an older Python cannot load it
 
             standalone.add_runtime(contents, machines[0], work)
-            add_launcher(contents, {**built_for, "runtime": standalone.runtime_name(contents)})
+            built_for["runtime"] = standalone.runtime_name(contents)
+            contents = with_launcher(contents, built_for, cpython.interpreter(), work)
             finished.write_bytes(standalone.file_bytes(contents, machines[0]))
         else:
-            add_launcher(contents, built_for)
-            finished.write_bytes(archive_bytes(contents, f"#!{SHEBANG}\n".encode()))
+            contents = with_launcher(contents, built_for, python, work)
+            header = f"#!{SHEBANG}\n".encode()
+            finished.write_bytes(archive_bytes(contents, header, tuple(sorted(contents))))
         finished.chmod(0o755)
         move_into_place(finished, output)
         if output == FILE:
@@ -319,15 +322,21 @@ def pack(python: Path, shared: "Files", work: Path) -> "Files":
     return {name: contents[name] for name in contents if not name.startswith("_bootstrap/")}
 
 
-def add_launcher(contents: "Files", built_for: "Mapping[str, object]") -> None:
-    """Add our launcher, and the ID of the finished contents."""
+def with_launcher(
+    contents: "Files", built_for: "dict[str, Any]", python: Path, work: Path
+) -> "Files":
+    """Return the finished contents, with our launcher, the bytecode from ``python`` and an ID."""
+    from bundling import bundled  # noqa: PLC0415 - an older Python cannot load it
+
     contents["__main__.py"] = filled_in("main.py", "BUILT_FOR", built_for)
     for name in ("anchor_bundle.py", "launcher.py", "search.py", "unpacking.py"):
         contents[name] = (LOCKS / name).read_bytes()
     contents["build_cache.py"] = contents["site-packages/anchor/system/build_cache.py"]
     settings = json.loads(contents.pop("environment.json"))
+    contents = bundled(contents, built_for["machines"], python, work)
     settings["build_id"] = build_id(contents)
     contents["environment.json"] = json.dumps(settings, sort_keys=True).encode()
+    return contents
 
 
 def build_id(contents: "Files") -> str:

@@ -1,6 +1,6 @@
 #!/bin/sh
 # The start of a standalone anchor.pyz. This script copies the interpreter from the zip archive that
-# follows it to the cache, and runs the archive with it. launcher.py unpacks everything else, and
+# follows it to the cache, and runs the archive with it. launcher.py takes care of all else, and
 # describes the cache directories. The script needs only coreutils or BusyBox, without tar or gzip.
 #
 # standalone.py fills in the values between @ signs.
@@ -61,7 +61,7 @@ prepare() {
 # Sets $file_bytes, the root's $owner and $mode, and a $stamp that changes with the interpreter.
 inspect() {
     # shellcheck disable=SC2046 # each file gives 6 words
-    set -- $(TZ=UTC0 exec stat -L -c '%u %a %s %z' -- "$0" "$root" "$runtime"/* 2>/dev/null)
+    set -- $(LC_ALL=C TZ=UTC0 exec stat -L -c '%u %a %s %z' -- "$0" "$root" "$runtime"/* 2>/dev/null)
     file_bytes=$3 owner=$7 mode=$8
     [ $# -lt 12 ] || shift 12
     stamp="$boot $*"
@@ -143,7 +143,8 @@ fail() {
 # padding marks a complete copy.
 save_environment() {
     _anchor_count=0
-    for _anchor_part in $(PATH=/usr/bin:/bin:$PATH && base64 -w 65536 2>/dev/null && echo '='); do
+    _anchor_parts=$(PATH=/usr/bin:/bin:$PATH && exec base64 -w 65536 2>/dev/null) || return
+    for _anchor_part in $_anchor_parts =; do
         export "_ANCHOR_ENVIRONMENT_$_anchor_count=$_anchor_part"
         _anchor_count=$((_anchor_count + 1))
     done

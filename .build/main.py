@@ -74,14 +74,6 @@ def reset_sigint():
         _signal.signal(_signal.SIGINT, _signal.SIG_DFL)
 
 
-def load(name):
-    """Import a module of the archive. An ``import`` would compile it twice, which takes 2 ms."""
-    module = sys.modules[name] = type(sys)(name)
-    module.SOURCE = __loader__.get_data(name + ".py")
-    exec(compile(module.SOURCE, name + ".py", "exec"), vars(module))  # noqa: S102 - our own file
-    return module
-
-
 def start_runtime(name, current):
     """Continue on a standalone file's own interpreter, whose directory has this name."""
     if os.path.basename(os.path.dirname(sys.executable or "")) != name:
@@ -109,8 +101,9 @@ def main():
         search.switch_interpreter(current)
     reset_sigint()
     isolate()
-    load("anchor_bundle")
-    load("launcher").launch(sys.argv[0])
+    import launcher
+
+    launcher.launch(sys.argv[0])
 
 
 if __name__ == "__main__":

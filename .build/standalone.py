@@ -25,7 +25,8 @@ from typing import TYPE_CHECKING
 import cpython
 from anchor_runtime import FIRST_LIBRARIES, LIBRARY_DIRECTORY
 from archives import STORED_DIRECTORY, archive_bytes, filled_in, stored_offsets
-from environments import LOCKS, BuildError, run
+from bundling import beside_sources, entries
+from environments import LOCKS, BuildError
 from interpreters import GLIBC
 
 if TYPE_CHECKING:
@@ -76,6 +77,7 @@ Debugging information was removed, the paths of the build were replaced, and ssl
 find the host's CA certificates.
 
 """
+BLOCK_BYTES = 4096
 PT_DYNAMIC = 2
 RPATH_TAGS = (15, 29)  # DT_RPATH and DT_RUNPATH
 
@@ -89,7 +91,8 @@ def add_runtime(contents: Files, machine: str, work: Path) -> None:
     contents |= {f"site-packages/{name}": content for name, content in modules.items()}
     first_modules = {name: modules[name] for name in FIRST_MODULES}
     first_modules["anchor_runtime.py"] = runtime_module(contents, libraries)
-    bytecode = compiled(first_modules, work)
+    first_modules = {f"{FIRST_MODULES_PATH}/{name}": first_modules[name] for name in first_modules}
+    bytecode = dict(sorted(beside_sources(first_modules, cpython.interpreter(), work).items()))
     executable = read(packages["python"], f"bin/python{cpython.VERSION}")
     runtime = {
         "python3": archive_bytes(bytecode, executable, stored=tuple(bytecode)),
@@ -109,15 +112,16 @@ def runtime_name(contents: Files) -> str:
 
 def file_bytes(contents: Files, machine: str) -> bytes:
     """Return the standalone file: ``header.sh``, and the archive of the contents."""
-    # The launcher adds bytecode and a copy of the archive, of which each is less than half of this.
-    unpacked_bytes = sum(map(len, contents.values()))
+    # The cache gets the interpreter, a copy of this file, and the inner archive's files.
+    sizes = [len(contents[name]) for name in stored_offsets(contents)]
+    sizes += [sum(map(len, contents.values())), *(entry.file_size for entry in entries(contents))]
     values = {
         "RUNTIME": runtime_name(contents),
         "MACHINE": machine,
         "GLIBC": ".".join(map(str, GLIBC)),
         "LOADER": LOADERS[machine],
-        "UNPACKED_BYTES": str(2 * unpacked_bytes),
-        "UNPACKED_FILES": str(2 * len(contents)),
+        "UNPACKED_BYTES": str(sum(size + BLOCK_BYTES for size in sizes)),
+        "UNPACKED_FILES": str(2 * len(sizes)),
     }
 
     def script(own_bytes: int, total_bytes: int) -> bytes:
@@ -131,7 +135,8 @@ def file_bytes(contents: Files, machine: str) -> bytes:
         return re.sub("@([A-Z_]+)@", lambda match: values[match[1]], template).encode()
 
     size = len(script(0, 0))  # The numbers have a fixed width.
-    stored = *stored_offsets(contents), "__main__.py"  # which loads zlib
+    first = stored_offsets(contents)
+    stored = *first, *sorted(contents.keys() - first)
     file = archive_bytes(contents, bytes(size), stored)
     return script(size, len(file)) + file[size:]
 
@@ -208,19 +213,6 @@ def runtime_module(contents: Files, libraries: Files) -> bytes:
         if name.endswith(".so") and (names := needed_by(contents[name]))
     }
     return filled_in("anchor_runtime.py", "NEEDED", needed)
-
-
-def compiled(sources: Files, work: Path) -> Files:
-    """Return the modules' bytecode, which is the same for all architectures."""
-    directory = work / "first-modules"
-    for name, source in sources.items():
-        (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_bytes(source)
-    options = ["-q", "-b", "--invalidation-mode=unchecked-hash", "-s", str(directory)]
-    run([cpython.interpreter(), "-I", "-B", "-m", "compileall", *options, directory])
-    return {
-        f"{FIRST_MODULES_PATH}/{name}c": (directory / f"{name}c").read_bytes() for name in sources
-    }
 
 
 def licences(packages: dict[str, Path]) -> Files:

@@ -76,7 +76,7 @@ def _last_use(directory: Path) -> float:
     for marker in (_BUILD_MARKER, _RUNTIME_MARKER):
         with suppress(FileNotFoundError):
             return (directory / marker).stat().st_atime
-    return directory.stat().st_mtime  # It is not completely unpacked.
+    return directory.stat().st_mtime  # Its first start was interrupted.
 
 
 def _runtime_of(build: Path) -> str:

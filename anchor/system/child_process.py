@@ -53,7 +53,7 @@ except OSError:
     pass
 exec(import_setup, {})
 if bundle := sys.modules.get("anchor_bundle"):
-    __file__ = path
+    __file__, __loader__ = path, bundle.SourceLoader(__name__, path)  # for tracebacks
     exec(bundle.current.code(path))
 else:
     runpy.run_path(path, run_name="__main__")

@@ -19,7 +19,7 @@ bundle = sys.modules["anchor_bundle"] = type(sys)("anchor_bundle")
 bundle.SOURCE, *arguments = marshal.loads(os.pread(state, os.fstat(state).st_size, 0))
 os.close(state)
 exec(bundle.SOURCE, vars(bundle))
-bundle.install(*arguments, archives)
+bundle.install(bundle.Bundle(*arguments, archives))
 """
 
 
@@ -54,11 +54,18 @@ def command(arguments: list[str]) -> list[str]:
 
 
 def read_file(path: str) -> bytes:
-    """Return one of anchor's own files, even if its unpacked copy is gone. Raises OSError."""
+    """Return one of anchor's own files, which anchor.pyz need not have unpacked. Raises OSError."""
     if bundle := sys.modules.get("anchor_bundle"):
         return bytes(bundle.current.read(path))
     with open(path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import
         return file.read()
+
+
+def ensure_on_disk(path: str) -> bool:
+    """Unpack one of anchor's own files for another program, and return whether it is there."""
+    if bundle := sys.modules.get("anchor_bundle"):
+        return bool(bundle.current.unpack(path))
+    return os.path.isfile(path)  # noqa: PTH113 - pathlib is slow to import
 
 
 def files_below(directory: str) -> list[str]:
@@ -106,7 +113,7 @@ def prepare_exec(*flags: str) -> tuple[str, list[str], dict[str, str], str]:
 
 
 def unpacking_error(arguments: list[str]) -> str:
-    """Let anchor.pyz repair its unpacked files, and return why it cannot start, or "".
+    """Let anchor.pyz prepare its cache directory, and return why it cannot start, or "".
 
     ``arguments`` are its ``own_arguments``.
     """

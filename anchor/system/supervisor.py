@@ -78,7 +78,7 @@ def become_supervisor(child: int, on_failure: OnFailure) -> NoReturn:
     flags = "-I" if sys.flags.isolated else "-P", "-S"
     # The original command is not used, but lets ``ps`` and ``pkill -f`` identify the node.
     arguments = [__file__, str(child), name, *sys.orig_argv]
-    if script.is_file():
+    if interpreter.ensure_on_disk(__file__):
         with suppress(OSError, ValueError):
             python, command, environment, import_setup = interpreter.prepare_exec(*flags)
             state = marshal.dumps((path, import_setup, pickle.dumps(on_failure))).hex()

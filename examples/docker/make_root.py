@@ -75,7 +75,7 @@ def standalone_file() -> Path:
 
 
 def unpack(file: Path) -> None:
-    """Let the file unpack and compile itself, and arrange its parts as an ordinary Python.
+    """Let the file unpack itself, and arrange its parts as an ordinary Python.
 
     The image then needs neither a shell nor the archive, and Helm's jobs can run ``python3``.
     """

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tarfile
 import zipfile
-from collections.abc import Iterator
+from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
@@ -17,16 +17,16 @@ from anchor import console
 from anchor.cli.commands.installation import example
 from anchor.cli.usage import manual
 from tests.support.packaging.built_file import MAX_SIZE_BYTES, PYTHON, ROOT, build
+from tests.support.packaging.contents import files_in
 from tests.support.packaging.dockerfile import copy_context
 
 pytestmark = pytest.mark.extended
 
 
-@pytest.fixture(name="names")
+@pytest.fixture(name="names", scope="module")
 def names_in_file(pyz: Path) -> list[str]:
     """The names of all entries in the file."""
-    with zipfile.ZipFile(pyz) as archive:
-        return archive.namelist()
+    return [name for name, _ in files_in(pyz)]
 
 
 def test_the_plain_file_is_small_and_executable(plain: Path) -> None:
@@ -41,6 +41,12 @@ def test_the_file_prints_the_examples(pyz: Path, bare_environment: dict[str, str
     for name, file in example.FILES.items():
         printed = subprocess.check_output([pyz, "example", name], cwd="/", env=bare_environment)
         assert printed == (ROOT / "examples" / file).read_bytes()
+
+
+def test_the_file_prints_the_manual(pyz: Path, bare_environment: dict[str, str]) -> None:
+    """Its pages are not unpacked."""
+    for arguments, text in ((["help"], manual.pages()["deploy"]), (["help", "deploy"], "systemd")):
+        assert text in subprocess.check_output([pyz, *arguments], env=bare_environment, text=True)
 
 
 def test_the_source_for_docker_has_no_dangling_links(tmp_path: Path) -> None:
@@ -80,12 +86,19 @@ def test_the_build_is_reproducible(file, options, request, tmp_path) -> None:
 
 def differences(one: Path, other: Path) -> list[str]:
     """Return the names of the entries that differ."""
+    return sorted({name for name, _ in set(files_in(one)) ^ set(files_in(other))})
 
-    def contents(path: Path) -> Iterator[tuple[str, int]]:
-        with zipfile.ZipFile(path) as archive:
-            yield from ((entry.filename, entry.CRC) for entry in archive.infolist())
 
-    return sorted({name for name, _ in set(contents(one)) ^ set(contents(other))})
+def test_every_module_has_bytecode(names: list[str]) -> None:
+    sources = [name for name in names if name.endswith(".py")]
+    assert len(sources) > 500
+    assert {cache_from_source(name) if "/" in name else f"{name}c" for name in sources} <= {*names}
+
+
+def test_the_outer_archive_has_few_entries(pyz: Path) -> None:
+    """Python reads them all at each start."""
+    with zipfile.ZipFile(pyz) as archive:
+        assert len(archive.namelist()) < 100
 
 
 def test_the_file_contains_only_runtime_files(names: list[str]) -> None:
@@ -111,10 +124,7 @@ def test_the_file_contains_the_console(names: list[str]) -> None:
 
 
 def test_no_library_needs_a_newer_glibc(pyz: Path) -> None:
-    with zipfile.ZipFile(pyz) as archive:
-        libraries = [
-            archive.read(name) for name in archive.namelist() if ".so" in Path(name).suffixes
-        ]
+    libraries = [content for name, content in files_in(pyz) if ".so" in Path(name).suffixes]
     minors = {int(minor) for each in libraries for minor in re.findall(rb"GLIBC_2\.(\d+)", each)}
     assert max(minors) <= 28
 

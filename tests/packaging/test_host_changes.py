@@ -66,10 +66,14 @@ class Host:
         self.python.unlink()
         self.python.symlink_to(python)
 
+    def delete_cache(self) -> None:
+        """Delete the cache in one step, because an import restores a missing file."""
+        shutil.rmtree(self.cache.rename(self.directory / "deleted"), ignore_errors=True)
+
     def files(self) -> dict[Path, int]:
-        """Return the checksums of the unpacked files. Bytecode is not reproducible, so it has 0."""
+        """Return the checksums of the unpacked files."""
         paths = filter(Path.is_file, self.cache.glob("*/site-packages/**/*"))
-        return {p: 0 if p.suffix == ".pyc" else zlib.crc32(p.read_bytes()) for p in paths}
+        return {path: zlib.crc32(path.read_bytes()) for path in paths}
 
 
 @pytest.fixture
@@ -130,12 +134,21 @@ def wait_for_backups(host: Host, node: smoke.Program) -> None:
 
 
 @with_both_files
+def test_a_node_on_an_empty_cache_gets_its_small_supervisor(host: Host) -> None:
+    """The supervisor is a script, so its source has to be unpacked."""
+    shutil.rmtree(host.cache)
+    node = host.start_node()
+    (script,) = host.cache.rglob("*.py")
+    assert os.fsencode(script) in Path(f"/proc/{node.process.pid}/cmdline").read_bytes()
+
+
+@with_both_files
 def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) -> None:
     other = find_python(TOO_NEW)
     node = start_with_backups(host)
     cron = host.start("cron", "cron", "job", "@every 1s", "--", "echo", "has run")
     wait_for_more(cron.log, "has run")
-    shutil.rmtree(host.cache)
+    host.delete_cache()
     host.pyz.write_bytes(b"overwritten in place, as by cp")
     host.point_python_at(other)
 
@@ -144,7 +157,7 @@ def test_programs_outlast_their_cache_their_file_and_their_python(host: Host) ->
     status, body = smoke.request(host.port, "POST", "/v3/maintenance/snapshot", b"{}")
     assert (status, b'"blob"' in body) == (200, True)
     wait_for_more(cron.log, "has run", 2)
-    cron.process.terminate()  # Each of its runs now has to compile modules.
+    cron.process.terminate()  # It would slow down the backups.
     wait_for_backups(host, node)
     assert not re.search("Traceback|No module|No such file", node.log.read_text())
 
@@ -186,25 +199,26 @@ def test_children_run_on_the_successor_of_a_removed_python(host: Host) -> None:
 
 
 @with_both_files
-def test_a_start_repairs_every_kind_of_damage(host: Host) -> None:
+def test_commands_repair_every_kind_of_damage(host: Host) -> None:
     host.start_node()
     intact = host.files()
     (packages,) = host.cache.glob("*/site-packages")
     shutil.rmtree(packages / "prometheus_client")
     os.truncate(next(packages.glob("pyrage/*.so")), 100)
-    page = packages / "anchor/console/static/index.html"
-    before = page.stat()
-    page.write_bytes(bytes(before.st_size))
-    os.utime(page, ns=(before.st_atime_ns, before.st_mtime_ns))
     host.run("--version")
     assert host.files() == intact
 
-    (bytecode,) = packages.glob("anchor/cli/__pycache__/run.*")
-    bytecode.write_bytes(bytecode.read_bytes()[:100])
-    page.unlink()
-    assert host.run("get", "key").strip() == "value"
-    assert bytecode.stat().st_size > 100
-    assert page.exists()
+    for damaged in (
+        *packages.glob("anchor/cli/__pycache__/run.*"),
+        *packages.glob("rocksdict/*.so"),
+    ):
+        before = damaged.stat()
+        damaged.unlink()  # The node has it mapped.
+        damaged.write_bytes(bytes(before.st_size))
+        os.utime(damaged, ns=(before.st_atime_ns, before.st_mtime_ns))
+    host.run("snapshot", "save", backup := f"{host.directory}/backup")
+    host.run("snapshot", "restore", backup, "--id=n", f"--dir={host.directory}/restored")
+    assert host.files() == intact
 
 
 @with_both_files
@@ -216,7 +230,7 @@ def test_a_node_that_waits_for_space_restarts_after_the_host_has_changed(host: H
         ports = f"--port={host.peer_port}", f"--http-port={host.port}"
         node = host.start("node", "--id=n", f"--dir={disk}/n", *ports)
         eventually("the node waits", lambda: "before restarting" in node.log.read_text(), SECONDS)
-        shutil.rmtree(host.cache)
+        host.delete_cache()
         host.point_python_at(other)
         moved = host.pyz.rename(host.directory / "moved")
         (disk / "filler").unlink()

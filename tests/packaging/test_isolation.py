@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import pytest
 
 from tests.support.cli.pty_terminal import Terminal
 from tests.support.packaging.built_file import PYTHON, run, serve
+from tests.support.packaging.contents import files_in
 from tests.support.ports import consecutive_ports
 
 pytestmark = pytest.mark.extended
@@ -22,8 +22,7 @@ STANDARD_MODULES = ("json", "logging", "statistics", "zipfile")
 def shadowing_modules(pyz: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory of failing modules that shadow bundled and standard library modules."""
     directory = tmp_path_factory.mktemp("traps")
-    with zipfile.ZipFile(pyz) as archive:
-        inside = [Path(name).parts for name in archive.namelist()]
+    inside = [Path(name).parts for name, _ in files_in(pyz)]
     bundled = {parts[1].partition(".")[0] for parts in inside if parts[0] == "site-packages"}
     assert {"anchor", "gevent", "google", "packaging"} <= bundled
     for name in (*bundled, *STANDARD_MODULES):

@@ -1,18 +1,21 @@
-"""Unit tests of how ``.build/launcher.py`` chooses a cache directory and unpacks into it."""
+"""Unit tests of how the launcher chooses a cache directory, and how the bundle fills it."""
 
 from __future__ import annotations
 
 import fcntl
 import importlib.util
+import marshal
 import os
 import shutil
 import sys
 import threading
 import zipfile
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
+from zipimport import zipimporter
 
 import pytest
 from markupsafe import _speedups
@@ -23,46 +26,71 @@ from tests.support.packaging.built_file import ROOT
 pytestmark = pytest.mark.extended
 
 NAME = "anchor.pyz_0123"
+MACHINE = os.uname().machine
+FILES = {
+    "__main__.py": b"",
+    "anchor_bundle.py": b"",
+    "site-packages/anchor/__init__.py": b"whole = True\n",
+    "site-packages/space/only/module.py": b"",
+    "site-packages/_speedups.so": Path(_speedups.__file__).read_bytes(),
+    f"native/{MACHINE}/native.so": b"\x7fELF",
+    f"native/{MACHINE}0/similar.so": b"",
+    "native/m68k/other.so": b"",
+}
+
+with pytest.MonkeyPatch.context() as patch:
+    patch.syspath_prepend(ROOT / ".build")
+    archives, bundling, launcher, anchor_bundle, unpacking = map(
+        importlib.import_module, ("archives", "bundling", "launcher", "anchor_bundle", "unpacking")
+    )
+del sys.modules["anchor_bundle"]  # or other tests would seem to run from anchor.pyz
 
 
-def load_launcher() -> ModuleType:
-    """Import the launcher, which is not part of a package."""
-    spec = importlib.util.spec_from_file_location("launcher", ROOT / ".build" / "launcher.py")
-    assert spec
-    assert spec.loader
-    module = importlib.util.module_from_spec(spec)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(ROOT / ".build")
-        spec.loader.exec_module(module)
-    del sys.modules["anchor_bundle"]  # or other tests would seem to run from anchor.pyz
-    return module
+class Cache:
+    """A small anchor.pyz, and its directory below ``root``."""
+
+    def __init__(self, archive: Path, descriptor: int) -> None:
+        self.archive, self.root = archive, archive.with_name("root")
+        self.target = self.root / NAME
+        self.copy, self.packages = self.target / ".archive", self.target / "site-packages"
+        self.module, self.native = self.packages / "anchor/__init__.py", self.packages / "native.so"
+        self.bytecode = Path(importlib.util.cache_from_source(self.module))
+        with zipfile.ZipFile(archive) as file:
+            index = marshal.loads(file.read(f"index/{MACHINE}"))  # noqa: S302 - ours
+            start = archive.read_bytes().index(file.read("packages.zip"))
+        self.bundle = anchor_bundle.Bundle(str(self.target), index, start, [descriptor])
+
+    def start(self, *, is_whole: bool = False) -> None:
+        launcher.prepare(str(self.archive), self.bundle, is_whole=is_whole)
+
+    def loads_module(self) -> bool:
+        names: dict[str, Any] = {}
+        exec(self.bundle.code(str(self.module)), names)  # noqa: S102 - ours
+        return names["whole"]
+
+    def files(self) -> set[Path]:
+        return set(filter(Path.is_file, self.packages.rglob("*")))
 
 
-launcher: Any = load_launcher()
+@pytest.fixture(scope="module")
+def content(tmp_path_factory: pytest.TempPathFactory) -> bytes:
+    outer = bundling.bundled(FILES, [MACHINE], sys.executable, tmp_path_factory.mktemp("build"))
+    return archives.archive_bytes(outer, b"", tuple(outer))
 
 
-@pytest.fixture(autouse=True)
-def _its_other_modules(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.syspath_prepend(ROOT / ".build")
-    monkeypatch.setitem(sys.modules, "anchor_bundle", launcher.anchor_bundle)
+@pytest.fixture
+def cache(content: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cache]:
     monkeypatch.setitem(sys.modules, "build_cache", build_cache)
+    (archive := tmp_path / "anchor.pyz").write_bytes(content)
+    with archive.open("rb") as held:
+        cache = Cache(archive, held.fileno())
+        monkeypatch.setattr(anchor_bundle, "current", cache.bundle, raising=False)
+        yield cache
 
 
-@pytest.fixture(name="archive")
-def small_archive(tmp_path: Path) -> Path:
-    """An archive with one module, one native library and one file that stays packed."""
-    path = tmp_path / "anchor.pyz"
-    with zipfile.ZipFile(path, "w") as archive:
-        archive.writestr("__main__.py", "")
-        archive.writestr("site-packages/anchor/__init__.py", "whole = True\n")
-        archive.writestr("site-packages/native.so", b"\x7fELF")
-    return path
-
-
-def provide(archive: Path, root: Path) -> Path:
-    """Unpack below ``root`` and return the path of the unpacked module."""
-    launcher.ensure_unpacked(str(archive), str(root), NAME)
-    return root / NAME / "site-packages" / "anchor" / "__init__.py"
+def limit_space(monkeypatch: pytest.MonkeyPatch, free_bytes: int) -> None:
+    sizes = {"f_bavail": free_bytes, "f_bfree": free_bytes, "f_frsize": 1, "f_blocks": 1 << 40}
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(**sizes, f_files=0, f_flag=0))
 
 
 def roots(environment: Mapping[str, str]) -> list[str]:
@@ -95,131 +123,219 @@ def test_paths_are_normalized() -> None:
     assert roots({"XDG_CACHE_HOME": "/a//b/./c/"})[0] == "/a/b/c/anchor"
 
 
-def test_only_site_packages_is_unpacked(archive: Path, tmp_path: Path) -> None:
-    """The launcher's own modules stay in the archive, and the directory is private."""
-    module = provide(archive, tmp_path / "root")
-    assert module.read_text() == "whole = True\n"
-    assert not (tmp_path / "root" / NAME / "__main__.py").exists()
-    assert (tmp_path / "root").stat().st_mode & 0o777 == 0o700
+def test_a_start_unpacks_only_what_it_loads(cache: Cache) -> None:
+    cache.start()
+    assert cache.root.stat().st_mode & 0o777 == 0o700
+    assert cache.copy.read_bytes() == cache.archive.read_bytes()
+    assert cache.files() == set()
+    assert cache.loads_module()
+    assert cache.files() == {cache.bytecode}
+    assert cache.bundle.code(str(cache.module)).co_filename == str(cache.module)
 
 
-def test_unpacked_files_are_not_writable_by_others_under_any_umask(
-    archive: Path, tmp_path: Path
+def test_a_whole_start_unpacks_the_files_of_this_machine(cache: Cache) -> None:
+    cache.start(is_whole=True)
+    assert cache.module.read_text() == "whole = True\n"
+    assert {path.stem for path in cache.packages.glob("*.so")} == {"_speedups", "native"}
+    assert not list(cache.target.rglob("__main__*"))
+
+
+def test_a_whole_start_restores_deleted_and_truncated_files_and_no_others(cache: Cache) -> None:
+    """Cleaners of /tmp delete individual files."""
+    cache.start(is_whole=True)
+    intact, unchanged = {path: path.read_bytes() for path in cache.files()}, cache.native.stat()
+    cache.module.write_text("who")
+    cache.bytecode.unlink()
+    cache.start(is_whole=True)
+    assert cache.native.stat().st_ctime_ns == unchanged.st_ctime_ns
+    assert {path: path.read_bytes() for path in cache.files()} == intact
+
+
+@pytest.mark.parametrize("umask", [0, 0o077])
+def test_all_can_read_and_only_the_owner_can_write_under_any_umask(
+    cache: Cache, umask: int
 ) -> None:
-    root = tmp_path / "root"
-    root.mkdir(mode=0o755)
-    before = os.umask(0)
+    before = os.umask(umask)
     try:
-        provide(archive, root)
-        assert os.umask(0) == 0
+        cache.start(is_whole=True)
     finally:
         os.umask(before)
-    assert not any(path.stat().st_mode & 0o022 for path in (root / NAME).rglob("*"))
+    for path in (cache.target, *cache.target.rglob("*")):
+        assert path.stat().st_mode & 0o777 == (0o755 if path.is_dir() else 0o644), path
 
 
-def test_an_unchanged_copy_is_not_verified_again(archive: Path, tmp_path: Path) -> None:
-    """A warm start reads one small file, whatever the size of the archive."""
-    module = provide(archive, tmp_path / "root")
-    archive.unlink()
-    assert provide(archive, tmp_path / "root") == module
+def test_a_later_start_uses_the_cache_and_not_the_archive(cache: Cache) -> None:
+    cache.start()
+    assert cache.loads_module()
+    cache.archive.write_bytes(b"")
+    cache.archive.unlink()
+    cache.start()
+    assert cache.loads_module()
 
 
-def test_an_interrupted_copy_is_completed(archive: Path, tmp_path: Path) -> None:
-    """Without the completion marker, every file is compared and repaired."""
-    module = provide(archive, tmp_path / "root")
-    (tmp_path / "root" / NAME / ".unpacked").unlink()
-    module.write_text("who")
-    native = module.parent.parent / "native.so"
-    unchanged = native.stat().st_ino
-    assert provide(archive, tmp_path / "root").read_text() == "whole = True\n"
-    assert native.stat().st_ino == unchanged
+def test_a_file_comes_from_the_copy_if_the_archive_was_overwritten(cache: Cache) -> None:
+    cache.start()
+    cache.archive.write_bytes(bytes(reversed(cache.archive.read_bytes())))
+    with pytest.raises(FileNotFoundError, match="has changed; restart anchor"):
+        cache.bundle.read(str(cache.module))
+    assert not cache.bundle.unpack(str(cache.native))
+    assert sorted(path.name for path in cache.target.iterdir()) == [".archive", ".unpacked"]
+    with cache.copy.open("rb") as copy:
+        cache.bundle.archives.append(copy.fileno())
+        assert cache.loads_module()
+
+
+def test_an_interrupted_start_is_completed(cache: Cache) -> None:
+    cache.target.mkdir(parents=True)
+    cache.root.chmod(0o700)
+    (cache.target / ".partial.0123").touch()
+    cache.start()
+    assert sorted(path.name for path in cache.target.iterdir()) == [".archive", ".unpacked"]
+
+
+@pytest.mark.parametrize("damage", [Path.unlink, lambda path: path.write_bytes(b"")])
+def test_a_damaged_copy_is_replaced(cache: Cache, damage: Callable[[Path], object]) -> None:
+    cache.start()
+    damage(cache.copy)
+    cache.start()
+    assert cache.copy.read_bytes() == cache.archive.read_bytes()
 
 
 def test_the_copy_is_verified_after_a_reboot(
-    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cache: Cache, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A power failure can leave a file empty although the marker was written after it."""
-    module = provide(archive, tmp_path / "root")
-    monkeypatch.setattr(launcher, "stamp_of", lambda *_: 0)  # nor need its metadata show it
-    provide(archive, tmp_path / "root")
-    module.write_text("")
-    monkeypatch.setattr(launcher, "boot_id", lambda: "another")
-    assert provide(archive, tmp_path / "root").read_text() == "whole = True\n"
+    cache.start()
+    cache.copy.write_bytes(b"")
+    (cache.target / ".unpacked").write_bytes(launcher.stamp_of(cache.target))  # shows no change
+    cache.start()
+    assert cache.copy.read_bytes() == b""
+    (tmp_path / "boot").write_text("another")
+    monkeypatch.setattr(launcher, "BOOT_ID_PATH", tmp_path / "boot")
+    cache.start()
+    assert cache.copy.read_bytes() == cache.archive.read_bytes()
 
 
-@pytest.mark.parametrize("kept_bytes", [0, 20, -1])
-def test_damaged_bytecode_is_compiled_again(archive: Path, tmp_path: Path, kept_bytes: int) -> None:
-    module = provide(archive, tmp_path / "root")
-    (bytecode,) = module.parent.glob("__pycache__/*")
-    intact = bytecode.read_bytes()
-    bytecode.write_bytes(intact[:kept_bytes])
-    provide(archive, tmp_path / "root")
-    assert len(bytecode.read_bytes()) == len(intact)
+def test_an_intact_copy_stays_the_file_that_running_processes_hold(cache: Cache) -> None:
+    """That is how pruning detects a build's use."""
+    cache.start()
+    (cache.target / ".unpacked").unlink()
+    with cache.copy.open("rb") as held:
+        cache.start()
+        assert os.fstat(held.fileno()).st_nlink == 1
 
 
-def test_only_this_machines_libraries_are_unpacked(archive: Path, tmp_path: Path) -> None:
-    machine = launcher.anchor_bundle.MACHINE
-    layers = {"a": machine, "b": "m68k", "c": f"{machine}0"}
-    with zipfile.ZipFile(archive, "a") as file:
-        for name, layer in layers.items():
-            file.writestr(f"native/{layer}/{name}.so", b"")
-    packages = provide(archive, tmp_path / "root").parent.parent
-    assert {path.stem for path in packages.glob("*.so")} == {"a", "native"}
+@pytest.mark.parametrize(
+    "damage",
+    [lambda _: b"", lambda intact: intact[:-1], lambda intact: intact.replace(b"whole", b"wrong")],
+)
+def test_an_import_repairs_damaged_bytecode(cache: Cache, damage: Callable[[bytes], bytes]) -> None:
+    cache.start(is_whole=True)
+    intact = cache.bytecode.read_bytes()
+    cache.bytecode.write_bytes(damage(intact))
+    assert cache.loads_module()
+    assert cache.bytecode.read_bytes() == intact
 
 
-def test_a_deleted_file_is_restored(archive: Path, tmp_path: Path) -> None:
-    """Cleaners of /tmp delete individual files."""
-    module = provide(archive, tmp_path / "root")
-    module.unlink()
-    assert provide(archive, tmp_path / "root").exists()
+def test_another_python_compiles_the_source(cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A child may have to run on the successor of an uninstalled Python."""
+    monkeypatch.setattr(anchor_bundle, "BYTECODE_SUFFIX", ".cpython-399.pyc")
+    assert cache.loads_module()
 
 
-def test_a_repair_replaces_files_instead_of_overwriting_them(archive: Path, tmp_path: Path) -> None:
+def test_a_repair_replaces_files_instead_of_overwriting_them(cache: Cache) -> None:
     """A running process may have the file mapped."""
-    native = provide(archive, tmp_path / "root").parent.parent / "native.so"
-    native.write_bytes(b"old!")
-    with native.open("rb") as opened:
-        provide(archive, tmp_path / "root")
+    cache.start(is_whole=True)
+    cache.native.write_bytes(b"old!")
+    with cache.native.open("rb") as opened:
+        assert cache.bundle.load_library(str(cache.native), Path) == cache.native
         assert opened.read() == b"old!"
-    assert native.read_bytes() == b"\x7fELF"
+    assert cache.native.read_bytes() == b"\x7fELF"
+
+
+def test_concurrent_imports_all_get_the_unpacked_file(cache: Cache) -> None:
+    cache.start()
+    paths = sorted(cache.bundle.files_below(str(cache.packages)))
+    with ThreadPoolExecutor(8) as pool:
+        assert all(pool.map(cache.bundle.unpack, sorted(paths * 8)))
+    assert sorted(map(str, cache.files())) == paths
+    assert not list(cache.target.glob(".partial*"))
+
+
+def test_a_directory_without_files_is_a_namespace_package(cache: Cache) -> None:
+    finder = anchor_bundle.Finder(str(cache.packages))
+    assert finder.find_spec("space").submodule_search_locations == [f"{cache.packages}/space"]
+    assert finder.find_spec("spa") is None
+
+
+def test_an_import_does_not_recreate_a_deleted_cache(cache: Cache) -> None:
+    cache.start()
+    shutil.rmtree(cache.root)
+    assert cache.loads_module()
+    assert not cache.root.exists()
+
+
+def test_an_import_neither_trusts_nor_fills_a_cache_of_another_user(
+    cache: Cache, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Anybody can recreate a deleted cache in /tmp."""
+    cache.start()
+    assert cache.bundle.unpack(str(cache.native))
+    if os.geteuid() == 0:  # All users trust root's directories.
+        for path in (cache.root, cache.target):
+            os.chown(path, 12345, -1)
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)
+    assert not cache.bundle.unpack(str(cache.native))
+    assert cache.loads_module()
+    assert cache.files() == {cache.native}
+
+
+def test_an_import_leaves_a_nearly_full_disk_alone(
+    cache: Cache, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node may have its data there."""
+    cache.start()
+    limit_space(monkeypatch, 50_000_000)
+    cache.start()
+    assert cache.loads_module()
+    assert cache.files() == set()
+
+
+def test_a_first_start_needs_space_for_all_files(
+    cache: Cache, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    limit_space(monkeypatch, cache.archive.stat().st_size + 4096)
+    with pytest.raises(OSError, match="needs 1 MB of free space"):
+        cache.start()
+    assert not cache.target.exists()
 
 
 def test_a_library_loads_if_the_cache_is_deleted_after_its_check(
-    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cache: Cache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with zipfile.ZipFile(archive, "a", zipfile.ZIP_DEFLATED) as file:
-        file.write(_speedups.__file__, "site-packages/_speedups.so")
-    root, bundle = tmp_path / "root", launcher.anchor_bundle
-    packages = str(root / NAME / "site-packages")
-    index = launcher.ensure_unpacked(str(archive), str(root), NAME)
-    checksum = bundle.checksum
+    cache.start(is_whole=True)
+    checksum = anchor_bundle.checksum
 
     def check_and_delete(path: str) -> int:
         crc = checksum(path)
-        shutil.rmtree(root)
+        shutil.rmtree(cache.root)
         return crc
 
-    monkeypatch.setattr(bundle, "checksum", check_and_delete)
-    with archive.open("rb") as held:
-        current = bundle.Bundle(packages, index, [held.fileno()])
-        monkeypatch.setattr(bundle, "current", current, raising=False)
-        spec = bundle.Finder(packages).find_spec("_speedups")
-        module = importlib.util.module_from_spec(spec)
+    monkeypatch.setattr(anchor_bundle, "checksum", check_and_delete)
+    spec = anchor_bundle.Finder(str(cache.packages)).find_spec("_speedups")
+    module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
     assert module._escape_inner("<") == "&lt;"
-    assert current.has_found_damage
+    assert not cache.root.exists()
 
 
 @pytest.mark.parametrize("mode", [0o770, 0o707, 0o777, 0o1777])
-def test_a_directory_writable_by_others_is_rejected(
-    archive: Path, tmp_path: Path, mode: int
-) -> None:
+def test_a_directory_writable_by_others_is_rejected(cache: Cache, mode: int) -> None:
     """Another user could plant code there."""
-    root = tmp_path / "root"
-    root.mkdir()
-    root.chmod(mode)
+    cache.root.mkdir()
+    cache.root.chmod(mode)
     with pytest.raises(launcher.Unusable, match="others can write to it"):
-        provide(archive, root)
+        cache.start()
 
 
 def test_a_directory_of_another_user_is_rejected(
@@ -233,67 +349,63 @@ def test_a_directory_of_another_user_is_rejected(
         launcher.check_safe(str(tmp_path / "root"))
 
 
-def test_a_noexec_file_system_is_rejected(
-    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_noexec_file_system_is_rejected(cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
     """Native modules could be written there but not loaded."""
     flags = SimpleNamespace(f_flag=os.ST_NOEXEC)
     monkeypatch.setattr(launcher.os, "statvfs", lambda _: flags)
     with pytest.raises(launcher.Unusable, match="noexec"):
-        provide(archive, tmp_path / "root")
+        cache.start()
 
 
-def test_a_complete_read_only_copy_is_used(
-    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A container image may include the unpacked copy."""
-    module = provide(archive, tmp_path / "root")
-    monkeypatch.setattr(launcher, "boot_id", lambda: "another")
+def test_a_read_only_copy_is_used(cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A container image may include the unpacked copy, which another boot has verified."""
+    cache.start(is_whole=True)
+    (marker := cache.target / ".unpacked").write_text("on the host that built an image")
     monkeypatch.setattr(launcher.os, "access", lambda *_: False)
-    before = module.stat()
-    assert provide(archive, tmp_path / "root").stat() == before
+    cache.start(is_whole=True)
+    assert marker.read_text() == "on the host that built an image"
 
 
 def test_an_unwritable_directory_without_a_copy_is_rejected(
-    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cache: Cache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "root").mkdir(mode=0o700)
+    cache.root.mkdir(mode=0o700)
     monkeypatch.setattr(launcher.os, "access", lambda *_: False)
     with pytest.raises(launcher.Unusable, match="not writable"):
-        provide(archive, tmp_path / "root")
+        cache.start()
 
 
-def test_a_concurrent_first_start_waits_for_the_lock(archive: Path, tmp_path: Path) -> None:
-    root = tmp_path / "root"
-    root.mkdir(mode=0o700)
+def test_a_concurrent_first_start_waits_for_the_lock(cache: Cache) -> None:
+    cache.root.mkdir(mode=0o700)
     done = threading.Event()
 
     def second() -> None:
-        provide(archive, root)
+        cache.start()
         done.set()
 
-    with (root / f".{NAME}.lock").open("w") as lock:
+    with (cache.root / f".{NAME}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         waiting = threading.Thread(target=second)
         waiting.start()
         assert not done.wait(0.2)
-        assert not (root / NAME).exists()
+        assert not cache.target.exists()
     waiting.join(60)
     assert done.is_set()
-    assert (root / NAME / ".unpacked").exists()
+    assert (cache.target / ".unpacked").exists()
 
 
 def test_no_usable_directory_gives_a_one_line_error(
-    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    cache: Cache, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The message names each directory, why it is unusable, and what to do."""
-    candidates = [str(archive), str(tmp_path / "shared")]
+    candidates = [str(cache.archive), str(tmp_path / "shared")]
     (tmp_path / "shared").mkdir()
     (tmp_path / "shared").chmod(0o777)
     monkeypatch.setattr(launcher, "candidates", lambda _: iter(candidates))
     monkeypatch.setattr(launcher, "settings", lambda _: (NAME, "anchor:main"))
+    monkeypatch.setattr(launcher, "outer_archive", lambda: zipimporter(str(cache.archive)))
     with pytest.raises(SystemExit) as stopped:
-        launcher.launch(str(archive))
+        launcher.launch(str(cache.archive))
     message = str(stopped.value)
     assert message.count("\n") == 0
     assert f"{tmp_path}/shared (others can write to it)" in message

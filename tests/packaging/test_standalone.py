@@ -14,6 +14,7 @@ import pytest
 from tests.support.cli.namespaces import require_namespaces
 from tests.support.packaging import smoke
 from tests.support.packaging.built_file import copy_cache
+from tests.support.packaging.contents import files_in
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.ports import free_ports
 from tests.support.programs import debian
@@ -36,7 +37,8 @@ def script(standalone, tmp_path_factory):
     """A file that only prints its interpreter's path, which saves unpacking all else."""
     file = shutil.copy(standalone, tmp_path_factory.mktemp("a [file]") / "anchor.pyz")
     with zipfile.ZipFile(file, "a") as archive:
-        archive.filelist.remove(archive.NameToInfo.pop("__main__.py"))
+        for name in ("__main__.py", "__main__.pyc"):
+            archive.filelist.remove(archive.NameToInfo.pop(name))
         program = "import anchor_runtime, sys; anchor_runtime.start(); print(sys.executable)"
         archive.writestr("__main__.py", program)
     return file
@@ -60,10 +62,9 @@ def after_mounting(options):
 
 def test_the_file_is_small_and_has_the_licences_but_no_path_of_a_build(standalone):
     assert standalone.stat().st_size <= 60_000_000
-    with zipfile.ZipFile(standalone) as archive:
-        names = archive.namelist()
-        assert [name for name in names if b"_h_env_placehold" in archive.read(name)] == []
-    licensed = {name.split("/")[1] for name in names if name.startswith("licenses/")}
+    files = dict(files_in(standalone))
+    assert [name for name in files if b"_h_env_placehold" in files[name]] == []
+    licensed = {name.split("/")[1] for name in files if name.startswith("licenses/")}
     assert {"python", "openssl", "ncurses", "libgcc", "libstdcxx", "libffi", "libzlib"} <= licensed
 
 

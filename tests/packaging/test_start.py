@@ -20,13 +20,9 @@ from tests.support.plugins.tiers import UNSUPPORTED
 
 pytestmark = pytest.mark.extended
 
-PARENT = """
-import os, subprocess, sys
-from anchor.__main__ import main as child
-def main():
-    if not os.environ.pop("PARENT", None):
-        return child()
-    return subprocess.run([sys.executable, sys.argv[0], "--version"], cwd="/").returncode
+PARENT = """\
+import subprocess, sys
+sys.exit(subprocess.run([sys.executable, sys.argv[0]], cwd="/", input=b"").returncode)
 """
 
 Environment = dict[str, str]
@@ -54,10 +50,8 @@ def own_directory(environment: Environment) -> Path:
     return Path(environment["TMPDIR"], f"anchor-{os.geteuid()}")
 
 
-def test_only_the_first_start_unpacks_and_compiles(
-    pyz: Path, bare_environment: Environment
-) -> None:
-    """That work is what makes a start slow."""
+def test_version_unpacks_everything_once(pyz: Path, bare_environment: Environment) -> None:
+    """A container image can then have a read-only cache."""
 
     def files_after_a_start() -> dict[Path, int]:
         version(pyz, bare_environment)
@@ -69,6 +63,37 @@ def test_only_the_first_start_unpacks_and_compiles(
     assert len(sources) > 500
     assert all(Path(cache_from_source(source)) in first for source in sources)
     assert files_after_a_start() == first
+
+
+@pytest.mark.parametrize("kind", ["plain", "standalone"])
+def test_a_command_unpacks_only_what_it_loads(
+    kind: str, request: pytest.FixtureRequest, bare_environment: Environment
+) -> None:
+    command = [sys.executable, request.getfixturevalue(kind), "get", "--help"]
+    subprocess.run(command, env=bare_environment, capture_output=True, check=True)
+    (packages,) = own_directory(bare_environment).glob("*/site-packages")
+    assert list(packages.glob("anchor/cli/__pycache__/*.pyc"))
+    assert not list(packages.glob("rocksdict/*"))
+    assert not list(packages.rglob("*.py"))
+
+
+@pytest.mark.parametrize("kind", ["plain", "standalone"])
+def test_a_traceback_shows_sources_that_are_not_unpacked(
+    kind: str, request: pytest.FixtureRequest, bare_environment: Environment, tmp_path: Path
+) -> None:
+    file = tmp_path / "anchor.pyz"
+    rewrite(request.getfixturevalue(kind), file, entry_point="code:interact")
+    program = "from anchor.cli.usage import manual; manual.sections(None)\n"
+    result = subprocess.run(
+        [sys.executable, file],
+        input=program,
+        env=bare_environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    frame = r'File "/.*/site-packages/anchor/cli/usage/manual.py", line \d+, in sections\n +(.*)'
+    assert re.findall(frame, result.stderr) == ["markdown = _read(name)"]
 
 
 def test_it_starts_without_a_home(pyz: Path, bare_environment: Environment) -> None:
@@ -221,11 +246,10 @@ def test_a_child_started_as_documented_finds_everything(
     plain: Path, bare_environment: Environment, tmp_path: Path
 ) -> None:
     """``[sys.executable, sys.argv[0], …]`` works from any working directory."""
-    rewrite(plain, tmp_path / "anchor.pyz", entry_point="parent:main", build_id="fedcba9876543210")
-    with zipfile.ZipFile(tmp_path / "anchor.pyz", "a") as archive:
-        archive.writestr("site-packages/parent.py", PARENT)
-    environment = {**bare_environment, "PARENT": "1"}
-    assert version(Path("anchor.pyz"), environment, tmp_path).startswith("anchor ")
+    rewrite(plain, tmp_path / "anchor.pyz", entry_point="code:interact")
+    options = {"cwd": tmp_path, "env": bare_environment, "capture_output": True, "text": True}
+    result = subprocess.run([sys.executable, "anchor.pyz"], input=PARENT, check=False, **options)
+    assert (result.returncode, result.stdout) == (0, ">>> " * 3), result.stderr
 
 
 def rewrite(pyz: Path, other: Path, **changes: object) -> None:

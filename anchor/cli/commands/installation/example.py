@@ -16,6 +16,7 @@ from anchor.cli.parse.subcommands import Subcommand, WithoutClient
 from anchor.cli.terminal import output
 from anchor.client.http.credentials import find_credentials
 from anchor.conventions.text import printable
+from anchor.system import interpreter
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -56,7 +57,7 @@ def run(plan: RunSubcommand) -> int:
     """Print the file."""
     (name,) = plan.operands
     if name in FILES:
-        output.write((DIRECTORY / FILES[name]).read_bytes())
+        output.write(interpreter.read_file(str(DIRECTORY / FILES[name])))
     else:
         os.environ.update(plan.variables)
         output.write(prometheus_configuration(plan.endpoints).encode())
