@@ -24,6 +24,7 @@ def main() -> int:
         )
     # These come first, because they affect the remaining imports.
     gc_tuning.raise_threshold()
+    gc_tuning.disable()
 
     from anchor.cli import deferred_imports, process  # noqa: PLC0415 - see above
 
@@ -39,9 +40,9 @@ def main() -> int:
     plan = parse_command_line(sys.argv[1:], os.environ, program_name(sys.argv[0]))
     from anchor.cli import run  # noqa: PLC0415 - not needed for parsing
 
+    gc_tuning.freeze_and_enable()
     exit_code = run.execute(plan)
-    gc_tuning.freeze_and_enable()  # Python would spend 10% of a command on collections at exit.
-    process.skip_native_cleanup(exit_code)
+    process.skip_cleanup(exit_code)
     return exit_code
 
 

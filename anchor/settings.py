@@ -18,7 +18,7 @@ from anchor.conventions.addresses import (
     parse_port,
     split_address,
 )
-from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT, S3_SCHEME
+from anchor.conventions.defaults import MAX_KEY_BYTES, MAX_VALUE_BYTES_LIMIT, S3_SCHEME
 from anchor.conventions.messages import (
     MAX_MESSAGE_BYTES,
     RUN_ID_DIGITS,
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 # Clients import these from their own modules, because the classes below are slow to create.
 __all__ = [
     "HTTP_PORT_OFFSET",
+    "MAX_KEY_BYTES",
     "MAX_MESSAGE_BYTES",
     "MAX_VALUE_BYTES_LIMIT",
     "RUN_ID_DIGITS",
@@ -76,7 +77,6 @@ The node can be restarted once there is free space.
 DISK_FULL_ERRORS = (errno.ENOSPC, errno.EDQUOT)
 """The errno values for a full disk and for an exceeded user quota."""
 
-MAX_KEY_BYTES = 4096
 MAX_VALUE_BYTES = 3 << 19
 """The default of 1.5 MiB equals etcd's request limit, so a value fits through every API."""
 

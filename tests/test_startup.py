@@ -66,6 +66,7 @@ def test_neither_process_imports_unneeded_modules(tmp_path: Path) -> None:
     command = [sys.executable, "-c", PROGRAM, *node, *ports]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         assert process.stdout is not None
+        process.stdout.readline()  # the end of the parsing
         loaded = [set(json.loads(process.stdout.readline())) for _ in range(2)]
         process.send_signal(signal.SIGTERM)
     parent, worker = sorted(loaded, key=len)

@@ -1,10 +1,11 @@
 """Resets inherited process state that could keep a node from starting or stopping.
 
-It also keeps leftover threads from crashing the process as it exits.
+It also ends the process without the interpreter's cleanup.
 """
 
 from __future__ import annotations
 
+import atexit
 import os
 import sys
 
@@ -56,17 +57,13 @@ def clean_environment() -> None:
         os.chdir("/")
 
 
-def skip_native_cleanup(exit_code: int) -> None:
-    """If threads still run, make the process exit with this code after Python's ``atexit`` hooks.
+def skip_cleanup(exit_code: int) -> None:
+    """Make the process exit with this code right after Python's ``atexit`` hooks.
 
-    Otherwise C's ``exit`` lets OpenSSL free its global state, and a daemon thread that is inside
-    OpenSSL at that moment crashes the process. Such threads may wait for a node, so they cannot be
-    joined.
+    Freeing all objects takes a twelfth of a short command's time. C's ``exit`` also lets OpenSSL
+    free its global state, and a daemon thread that is inside OpenSSL at that moment crashes the
+    process. Such threads may wait for a node, so they cannot be joined.
     """
-    threading = sys.modules.get("threading")
-    if threading is None or threading.active_count() == 1:
-        return
-    import atexit  # noqa: PLC0415 - most commands have no threads
 
     def finish() -> None:
         atexit.unregister(finish)

@@ -2,6 +2,7 @@
 
 S3_SCHEME = "s3://"
 
+MAX_KEY_BYTES = 4096
 MAX_VALUE_BYTES_LIMIT = 3 << 20
 """A value, its key and the framing must fit in one 4 MiB gRPC message."""
 

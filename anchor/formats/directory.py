@@ -17,9 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.conventions.text import printable
 from anchor.formats.text import Findings, ImportFormatError, binary_line
-from anchor.settings import MAX_VALUE_BYTES_LIMIT
 from anchor.system.file_status import glob, is_dir, is_file
 
 if TYPE_CHECKING:

@@ -29,7 +29,7 @@ def raise_threshold() -> None:
 
 
 def disable() -> None:
-    """Disable collection while a node starts: most of its objects then are permanent."""
+    """Disable collection while a process starts: most of its objects then are permanent."""
     gc.disable()
 
 

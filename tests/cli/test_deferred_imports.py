@@ -21,19 +21,19 @@ from tests.support.cli.processes import ROOT, environment
 from tests.support.cli.short_commands import LINES, Line, prepared_node
 from tests.support.waiting import eventually
 
-# Its last line of output has the loaded modules, and the deferred ones that were used or are left.
+# Its last line of output has the loaded modules, and the deferred ones that are left.
 RUN_COMMAND = """
 import os, sys
 from anchor.__main__ import main
 from anchor.cli import deferred_imports
 
+more = {}
+
 def report(exit_code=0):
     modules = [*sys.modules]
     import json
-    left = [each for _, _, each in deferred_imports.placeholders()]
-    used = [each.deferred_module for each in left if each.load_deferred.cache_info().misses]
-    names = [each.deferred_module for each in left]
-    print("\\n" + json.dumps({"modules": modules, "left": names, "used": used}), flush=True)
+    left = [each.deferred_module for each in deferred_imports.placeholders()]
+    print("\\n" + json.dumps({"modules": modules, "left": left, **more}), flush=True)
     os._exit(exit_code)
 
 sys.addaudithook(lambda event, _: event == "os.exec" and report())
@@ -47,6 +47,13 @@ def stop(frame, event, _):
         report()
 sys.setprofile(stop)
 """
+NOTE_PLACEHOLDERS = """
+finish = deferred_imports.finish
+def finish_and_note(unused):
+    finish(unused)
+    more["left at first"] = [each.deferred_module for each in deferred_imports.placeholders()]
+deferred_imports.finish = finish_and_note
+"""
 
 LONG_LINES = (
     "edit k", "watch k", "watch k -- true", "exec app/ --restart -- true", "sync app/ --to f.json",
@@ -56,6 +63,28 @@ LONG_LINES = (
     "bench", "snapshot restore f --id n --dir d", "recover --dir d --show", "install --id n",
     "uninstall", "--id n", "--cluster 3",
 )  # fmt: skip
+SLOW_MODULES = {
+    "anchor.fsm", "anchor.node", "anchor.settings", "asyncio", "cryptography", "decimal", "email",
+    "gevent", "google", "hashlib", "http.client", "inspect", "logging", "lzma", "rocksdict",
+    "subprocess", "tomllib", "uuid",
+}  # fmt: skip
+# By the start of a line: how many modules of anchor it may load, and which slow ones.
+BUDGETS = {
+    ("get", "put", "del", "ls", "txn", "status"): (86, ""),
+    ("rollout", "services", "reencrypt"): (97, "hashlib"),
+    ("copy", "diff", "exec", "export", "revert", "undo"): (113, "hashlib"),
+    "lock ": (111, "email http.client subprocess"),
+    "sync": (133, "email hashlib http.client inspect logging"),
+    "import": (163, "anchor.fsm anchor.settings decimal hashlib"),  # with the node's parsers
+    "snapshot": (237, "anchor.fsm anchor.settings hashlib inspect lzma uuid"),
+    "completion": (
+        285, "anchor.settings email hashlib http.client inspect logging subprocess tomllib uuid",
+    ),  # It loads every subcommand.
+    "secure": (84, "cryptography email hashlib inspect"),
+    "witness set": (91, "anchor.settings"),
+    ("--", "help"): (39, "anchor.settings"),
+    "": (91, ""),
+}  # fmt: skip
 WAITING_FLAGS = {"wait", "watch", "follow", "restart", "duration", "seconds"}
 
 
@@ -134,23 +163,16 @@ def test_a_long_running_command_leaves_no_import_for_later(text, tmp_path):
 @pytest.mark.parametrize("name", [name for name in SUBCOMMANDS if load(name).never_uses])
 def test_a_holder_that_waits_and_loses_its_lock_imports_nothing_late(name, variables, directory):
     script = f"[ ! -e {name}.ran ] || exit 143; touch {name}.ran; exec sleep 600"
-    forget = """
-finish = deferred_imports.finish
-def finish_and_forget(unused):
-    finish(unused)
-    for _, _, each in deferred_imports.placeholders():
-        each.load_deferred.cache_clear()
-deferred_imports.finish = finish_and_forget
-"""
     credentials = {"ca": variables["ANCHOR_CA"], "token": variables["ANCHOR_TOKEN"]}
     with Client(variables["ANCHOR_ENDPOINTS"], **credentials) as client:
         with client.lock(name):
             arguments = [name, name, "--ttl=3s", "--", "sh", "-c", script]
-            holder = start(arguments, variables, directory, setup=forget)
+            holder = start(arguments, variables, directory, setup=NOTE_PLACEHOLDERS)
             eventually("it waits", lambda: len(client.keys(name).entries) == 2)
         eventually("its command runs", (directory / f"{name}.ran").exists)
         client.delete_prefix(name)
-        assert not report_of(holder, exit_code=128 + signal.SIGTERM)["used"]
+        report = report_of(holder, exit_code=128 + signal.SIGTERM)
+    assert report["left"] == report["left at first"]
 
 
 @pytest.mark.system
@@ -161,7 +183,20 @@ def test_a_short_command_imports_few_modules(line: Line, variables, directory):
             process = start(line.arguments(), variables, directory, stdin)
         return report_of(process, line.exit_code)["modules"]
 
-    run()
+    # On a busy machine a run may retry its request, which rightly imports more.
+    loaded = run()
+    for _ in range(2):
+        if problems_of(line, loaded):
+            loaded &= run()
+    assert not problems_of(line, loaded)
+
+
+def problems_of(line, loaded):
+    """Return the slow modules that a command must not load, and its own if they are too many."""
+    limit, allowed = next(each for name, each in BUDGETS.items() if line.text.startswith(name))
+    own = sorted(name for name in loaded if name.startswith("anchor"))
+    slow = sorted((loaded & SLOW_MODULES) - {*allowed.split()})
+    return slow + ([len(own), *own] if len(own) > limit else [])
 
 
 @pytest.mark.system
@@ -181,16 +216,41 @@ placeholder = vars(anchor.client)["Key"]
 assert "anchor.client.transactions" not in sys.modules
 assert isinstance(placeholder("k"), placeholder) and not isinstance("k", placeholder)
 assert isinstance("k", placeholder | str) and isinstance(placeholder("k"), str | placeholder)
-from anchor.client import Key
+assert vars(anchor.client)["Key"] is not placeholder
+from anchor.client import Entry, Key
+assert isinstance(Entry, type)
 assert type(placeholder("k")) is Key
 print(json.dumps([*sys.modules]))
 """
     assert "anchor.client.transactions" in modules_of(program)
 
 
+@pytest.mark.system
+def test_a_dataclass_with_slots_works_without_inspect():
+    program = """
+import json, sys
+from anchor.cli import deferred_imports
+deferred_imports.start()
+from dataclasses import dataclass
+
+@dataclass(slots=True)
+class Point:
+    "Its only use of the class's cell is behind a wrapper."
+    x: int
+    @classmethod
+    def kind(cls):
+        return __class__
+
+assert Point.kind() is Point
+print(json.dumps([*sys.modules]))
+"""
+    assert "inspect" not in modules_of(program)
+
+
 def deferred_names(tree, deferred):
     """Yield each name that is bound to a placeholder, and its entry in ``deferred``."""
-    for statement in tree.body:
+    optional = [each for node in tree.body if isinstance(node, ast.Try) for each in node.body]
+    for statement in (*tree.body, *optional):
         if isinstance(statement, ast.Import):
             for alias in statement.names:
                 if alias.name in deferred:
@@ -213,6 +273,8 @@ def supported_uses(tree):
                 yield node.value
             case ast.Assign(targets=[ast.Name(id=name)]) if name.startswith("_make_"):
                 yield node.value  # ``Factories`` only calls these.
+            case ast.Delete():
+                yield from node.targets
             case ast.keyword(arg="make_watch"):
                 yield node.value
         for field in ("annotation", "returns"):
@@ -227,6 +289,6 @@ def test_deferred_names_are_used_only_in_ways_that_a_placeholder_supports(import
     tree = ast.parse(inspect.getsource(module))
     entries = dict(deferred_names(tree, DEFERRED[importer]))
     assert set(entries.values()) == DEFERRED[importer]
-    restricted = {name for name in entries if not inspect.isfunction(getattr(module, name))}
+    restricted = {name for name in entries if not inspect.isfunction(getattr(module, name, None))}
     uses = {node for node in ast.walk(tree) if isinstance(node, ast.Name) and node.id in restricted}
     assert not [(each.id, each.lineno) for each in uses - set(supported_uses(tree))]

@@ -29,7 +29,8 @@ def loaded_by(*arguments: str, **environ: str) -> set[str]:
         "from anchor.__main__ import main\n"
         "stdout, sys.stdout = sys.stdout, open(os.devnull, 'w')\n"
         "main()\n"
-        "print(json.dumps(list(sys.modules)), file=stdout)"
+        "print(json.dumps(list(sys.modules)), file=stdout, flush=True)\n"
+        "os._exit(0)"
     )
     result = subprocess.run(
         [sys.executable, "-c", program],

@@ -12,8 +12,8 @@ from anchor.api.http.strict_json import decode_json
 from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.kv.transaction_parser import TransactionParser
 from anchor.api.limits import Limits
+from anchor.conventions.defaults import MAX_VALUE_BYTES_LIMIT
 from anchor.formats.text import ImportFormatError
-from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

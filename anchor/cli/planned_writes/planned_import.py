@@ -29,11 +29,11 @@ from anchor.cli.terminal.errors import print_error, print_note
 from anchor.cli.terminal.output import DIFFERENT, OK
 from anchor.client.entries import Difference
 from anchor.client.http.responses import bytes_of
+from anchor.conventions.defaults import MAX_KEY_BYTES
 from anchor.conventions.json_fields import parse_request
 from anchor.conventions.text import counted, is_encrypted, printable
 from anchor.formats.text import ImportFormatError
 from anchor.reports.lines import show_key
-from anchor.settings import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

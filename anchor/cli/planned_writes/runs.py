@@ -23,7 +23,7 @@ from anchor.cli.terminal.errors import print_error, print_note
 from anchor.client import ClientError, Refused
 from anchor.client.entries import Difference
 from anchor.conventions.effects import Effect
-from anchor.settings import MAX_MESSAGE_BYTES, RUN_ID_DIGITS, with_run
+from anchor.conventions.messages import MAX_MESSAGE_BYTES, RUN_ID_DIGITS, with_run
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

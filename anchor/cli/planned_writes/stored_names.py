@@ -16,12 +16,12 @@ from anchor.cli.planned_writes.coordination import unless_denied
 from anchor.client import internal
 from anchor.client.entries import page_of
 from anchor.client.partial_listing import page_request
+from anchor.conventions.defaults import MAX_KEY_BYTES
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import printable
 from anchor.formats.keys import Keys
 from anchor.formats.typed_values import without_placeholders
 from anchor.reports.lines import show_key
-from anchor.settings import MAX_KEY_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -13,6 +13,7 @@ from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING
 
+from anchor.cli import deferred_imports
 from anchor.cli.options.options import SETTINGS_FILE
 from anchor.cli.serve import aws_file, settings_file, systemd
 from anchor.cli.serve.systemd import AWS_FILE, DATA_DIRECTORY, NAME, STATE, UNIT
@@ -98,6 +99,7 @@ def _installed() -> _Service | None:
 
 @contextmanager
 def _acting_as(service: _Service) -> Iterator[None]:
+    deferred_imports.finish()  # That user may be unable to read our files.
     name = service.user.pw_name
     print_note(f"acting as the service's user, {name}")
     with accounts.acting_as(name, service.groups):

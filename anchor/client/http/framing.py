@@ -23,9 +23,10 @@ _OTHER_FIELDS = (
     rb"(?:(?!(?i:connection(?!: keep-alive\r)|content-length|transfer-encoding):)"
     rb"[A-Za-z-]{1,99}: [!-~][ -~]{0,999}\r\n){0,40}"
 )
+_FRAMING = rb"(?:(?i:content-length): ([0-9]{1,9})|(?i:transfer-encoding): chunked)\r\n"
 _USUAL_HEAD = re.compile(
-    rb"HTTP/1\.1 (20[01]) [ A-Za-z]{0,99}\r\n(%b(?i:content-length): ([0-9]{1,9})\r\n%b)\r\n"
-    % (_OTHER_FIELDS, _OTHER_FIELDS)
+    rb"HTTP/1\.1 (20[01]|4[0-9][0-9]) [ A-Za-z]{0,99}\r\n(%b%b%b)\r\n"
+    % (_OTHER_FIELDS, _FRAMING, _OTHER_FIELDS)
 )
 _SIZE = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;.*)?")
 
@@ -55,7 +56,8 @@ def _take_usual_head(received: bytearray) -> Head | None:
     if (match := _USUAL_HEAD.match(received)) is None:
         return None
     fields = [line.split(": ", 1) for line in match[2].decode().splitlines()]
-    head = Head(int(match[1]), Headers(fields), int(match[3]))
+    length = int(match[3]) if match[3] else None
+    head = Head(int(match[1]), Headers(fields), length, chunked=length is None)
     del received[: match.end()]
     return head
 

@@ -54,9 +54,10 @@ HOLDER_OPTIONS = (
 _MIN_CHECK_SECONDS = 0.01  # between checks whether the lock is still held
 # Scripts often lock around a short command, and these would double the time that it takes.
 _NEVER_USED = (
-    "anchor.cli.options", "anchor.cli.parse", "anchor.cli.usage", "anchor.settings", "decimal",
-    "anchor.client.config", "anchor.client.discovery", "anchor.client.ticks",
-    "anchor.conventions.instances",
+    "anchor.cli.options", "anchor.cli.parse", "anchor.cli.usage", "anchor.client.config",
+    "anchor.client.discovery", "anchor.client.history", "anchor.client.ticks",
+    "anchor.conventions.durations", "anchor.conventions.instances", "anchor.settings", "bz2",
+    "compression", "decimal", "inspect", "lzma", "tempfile", "textwrap",
 )  # fmt: skip
 
 
