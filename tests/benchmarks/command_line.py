@@ -1,77 +1,177 @@
-"""``python -m tests.benchmarks.command_line FILE...``: the CPU time of built files' subcommands.
+"""``python -m tests.benchmarks.command_line FILE...``: the CPU time of built files' commands.
 
-They run against one node with TLS and a token, and against one without.
-Each run is compared with a run of ``BASELINE`` just before it.
+Each short command runs against a node with TLS and a token, in turns with etcdctl against an etcd
+with TLS and a user. Where etcdctl has no such command, it reads a key. Two more rows start with an
+empty cache: the first ``get`` on a host, and three nodes until a write succeeds, beside three
+members of etcd.
 """
 
 import argparse
 import os
-import resource
 import shlex
 import ssl
 import subprocess
 import tempfile
+import time
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from statistics import median
 
-from tests.support.cluster.processes import Cluster, command, running_cluster
+from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE, NODE_FILES
+from tests.benchmarks.harness.wrk import cpu_seconds
+from tests.support.cli.short_commands import LINES, Line, prepared_node
+from tests.support.cluster.processes import Cluster
+from tests.support.etcd.servers import EtcdCluster, program
+from tests.support.security.pki import create_pki
+from tests.support.waiting import eventually
 
-BASELINE = ("python3", "-c", "import ssl, json, argparse")
-TLS_LINES = ("put app/k v --message why", "get app/k", "log app/", "exec app/ -- true")
-PLAINTEXT_LINES = ("put app/k v", "get app/k")
-
-
-def cpu_seconds(arguments, variables):
-    """Run a command, and return its user and system time."""
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    subprocess.run(arguments, env=variables, stdout=subprocess.DEVNULL, check=True)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+ETCD_TRANSACTION = "\nput other v\n\n\n"
+FIRST_START_SECONDS = 300
 
 
-def compare(title, lines, variables, options):
-    """Print each command's median time, that of the baseline, and their median ratio."""
-    print(f"command  baseline  ratio  {title}")
-    for line in lines:
+def time_command(arguments, variables, directory, stdin=os.devnull, exit_code=0):
+    """Run a command, and return the user and system time of all its processes."""
+    with (
+        Path(directory, stdin).open("rb") as source,
+        tempfile.TemporaryFile() as output,
+        subprocess.Popen(
+            arguments, cwd=directory, env=variables, stdin=source, stdout=output, stderr=output
+        ) as process,
+    ):
+        _, status, usage = os.wait4(process.pid, 0)
+        process.returncode = os.waitstatus_to_exitcode(status)
+        output.seek(0)
+        assert process.returncode == exit_code, (arguments, output.read())
+    return usage.ru_utime + usage.ru_stime
+
+
+def print_row(name, pairs):
+    """Print the median times of anchor and etcd, and the median of their ratios."""
+    own_ms, peer_ms = (1000 * median(each) for each in zip(*pairs, strict=True))
+    ratio = median(own / peer for own, peer in pairs)
+    print(f"{own_ms:6.0f} ms {peer_ms:6.0f} ms {ratio:6.1f}  {name}", flush=True)
+
+
+def with_tls(cluster, pki):
+    """Give each server of either kind its certificate, and return the cluster."""
+    for number, server in enumerate(cluster.nodes, 1):
+        own, ca = pki / f"node{number}", pki / CA_FILE
+        server.tls_context = ssl.create_default_context(cafile=ca)
+        if isinstance(cluster, Cluster):
+            server.token = (pki / ADMIN_TOKEN_FILE).read_text().strip()
+            server._flags += (f"--secure={own}",)
+        else:
+            certificate, key = (own / name for name in NODE_FILES)
+            server._flags += (f"--peer-trusted-ca-file={ca}",)
+            for port in ("", "peer-"):
+                server._flags += (f"--{port}cert-file={certificate}", f"--{port}key-file={key}")
+    return cluster
+
+
+@contextmanager
+def prepared_etcd(directory):
+    """Run an etcd with the certificate of the prepared node, and yield etcdctl's command."""
+    pki = directory / "pki"
+    with with_tls(EtcdCluster(directory, 1, "--bcrypt-cost=4"), pki) as cluster:
+        cluster.start()
+        endpoint = cluster.nodes[0].url
+        etcdctl = [program("etcdctl"), f"--endpoints={endpoint}", f"--cacert={pki / CA_FILE}"]
+        for line in ("put app/k v", "user add root:pw", "user grant-role root root", "auth enable"):
+            subprocess.run([*etcdctl, *line.split()], check=True, capture_output=True)
+        (directory / "etcd.txn").write_text(ETCD_TRANSACTION)
+        yield [*etcdctl, "--user=root:pw"]
+
+
+def compare_commands(directory, variables, etcdctl, options):
+    def own(file, line, **more):
+        arguments = [file, *line.arguments()]
+        return time_command(arguments, variables | more, directory, line.stdin, line.exit_code)
+
+    def peer(line):
+        arguments = [*etcdctl, *Line(line.etcdctl).arguments()]
+        return time_command(arguments, variables, directory, "etcd.txn")
+
+    def first_get(file):
+        with tempfile.TemporaryDirectory(dir=directory) as home:
+            return own(file, LINES[0], HOME=home)
+
+    for line in (each for each in LINES if each.text.startswith(options.only)):
         for file in options.files:
-            arguments = [f"./{os.path.relpath(file)}", *shlex.split(line)]
-            cpu_seconds(arguments, variables)  # The first run unpacks the file.
-            pairs = [
-                (cpu_seconds(BASELINE, variables), cpu_seconds(arguments, variables))
-                for _ in range(options.runs)
-            ]
-            baseline_ms, own_ms = (1000 * median(each) for each in zip(*pairs, strict=True))
-            ratio = median(own / baseline for baseline, own in pairs)
-            print(f"{own_ms:4.0f} ms {baseline_ms:6.0f} ms {ratio:6.2f}  {file} {line}")
+            own(file, line)  # The first run may unpack what the command needs.
+            pairs = [(own(file, line), peer(line)) for _ in range(options.runs)]
+            print_row(f"{file.name} {line.text}", pairs)
+    for file in options.files if options.first_runs else ():
+        pairs = [(first_get(file), peer(LINES[0])) for _ in range(options.first_runs)]
+        print_row(f"{file.name}: the first get on a host", pairs)
+
+
+def time_first_write(cluster, start, *request):
+    """Start a new cluster, and return its CPU time and the elapsed time until a write succeeds."""
+    with cluster:
+        started_at = time.monotonic()
+        for server in cluster.nodes:
+            start(server)
+
+        def writes():
+            try:
+                return cluster.nodes[0].request(*request)[0] == 200
+            except OSError:
+                return False
+
+        eventually("a write succeeds", writes, FIRST_START_SECONDS)
+        elapsed = time.monotonic() - started_at
+        return sum(map(cpu_seconds_of, cluster.nodes)), elapsed
+
+
+def cpu_seconds_of(server):
+    """Return the time of a server's processes, and of those that it has already waited for."""
+    fields = Path(f"/proc/{server.process.pid}/stat").read_text().rpartition(")")[2].split()
+    ended = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+    return cpu_seconds(server.process.pid) + ended
+
+
+def start_on_new_host(file, node):
+    arguments = node.command_line()
+    cache = {"SHIV_ROOT": f"{node.directory}-cache"}
+    node.start_command([str(file), *arguments[arguments.index("--id") :]], cache)
+
+
+def compare_first_starts(file, runs):
+    results = []
+    for _ in range(runs):
+        with tempfile.TemporaryDirectory() as name:
+            directory = Path(name)
+            pki = create_pki(directory / "pki", "node1", "node2", "node3")
+            nodes = with_tls(Cluster(directory, 3), pki)
+            own = time_first_write(nodes, partial(start_on_new_host, file), "PUT", "/kv/k", b"v")
+            put = "POST", "/v3/kv/put", b'{"key": "aw=="}'
+            members = with_tls(EtcdCluster(directory, 3), pki)
+            peer = time_first_write(members, lambda member: member.start(), *put)
+            results.append([*zip(own, peer, strict=True)])
+    for kind, pairs in zip(("CPU", "elapsed"), zip(*results, strict=True), strict=True):
+        print_row(f"{file.name}: the first start of three nodes, {kind} time", pairs)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("files", nargs="+", type=Path, metavar="FILE")
+    parser.add_argument("files", nargs="+", type=lambda text: Path(text).absolute(), metavar="FILE")
     parser.add_argument("--runs", type=int, default=15)
+    parser.add_argument("--first-runs", type=int, default=3, help="for the rows of a new host")
+    parser.add_argument(
+        "--only", default="", metavar="'get ls'", type=lambda text: (*shlex.split(text),) or "",
+        help="how the timed commands start",
+    )  # fmt: skip
     parser.add_argument("--path", default="/usr/bin:/bin", help="where to find python3 and true")
     options = parser.parse_args()
+    print("   anchor      etcd  ratio")
     with tempfile.TemporaryDirectory() as name:
-        variables = {"PATH": options.path, "HOME": name}
-        plaintext, tls, pki = (Path(name, each) for each in ("plaintext", "tls", "pki"))
-        plaintext.mkdir()
-        tls.mkdir()
-        with running_cluster(plaintext, 1) as cluster:
-            variables["ANCHOR_ENDPOINTS"] = cluster.leader().url
-            compare("Without TLS", PLAINTEXT_LINES, variables, options)
-        with Cluster(tls, 1, f"--secure={pki / 'node1'}") as cluster:
-            (node,) = cluster.nodes
-            create = [*command(), "secure", "new", pki, f"--node=node1={node.host}"]
-            subprocess.run(create, env=variables, check=True, capture_output=True)
-            node.tls_context = ssl.create_default_context(cafile=pki / "ca.crt")
-            node.token = (pki / "admin.token").read_text().strip()
-            cluster.start()
-            variables |= {
-                "ANCHOR_ENDPOINTS": node.url,
-                "ANCHOR_CA": str(pki / "ca.crt"),
-                "ANCHOR_TOKEN": node.token,
-            }
-            compare("With TLS and a token", TLS_LINES, variables, options)
+        directory = Path(name)
+        with prepared_node(directory) as variables, prepared_etcd(directory) as etcdctl:
+            host = {"PATH": options.path, "HOME": name}
+            compare_commands(directory, variables | host, etcdctl, options)
+    for file in options.files if options.first_runs else ():
+        compare_first_starts(file, options.first_runs)
 
 
 if __name__ == "__main__":
