@@ -4,6 +4,7 @@
   ``messages`` of writes.
 - Input: ``files`` reads and decodes a user's file.
 - Output: ``text``, ``units``, ``json_fields`` and the ``warning_limiter``.
+- The binary form of a listing with values: ``packed_pages``.
 - Numbers and errors in the APIs: ``revisions``, ``numeric_id``, ``defaults`` and ``effects``.
 - Cluster rules: ``quorum`` counts tolerated failures, and ``client_limits`` shares out a limit.
 - Parsers: ``bounded_cache`` keeps their results within a bound in bytes.

@@ -14,7 +14,7 @@ from anchor.fsm.encoding.records import (
     KEY_PREFIX,
     SESSION_PREFIX,
     Expiry,
-    decode_value,
+    KeyValue,
     expires,
     expiry_of,
     header_bytes,
@@ -25,9 +25,10 @@ from anchor.fsm.encoding.records import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.fsm.encoding.records import KeyValue
     from anchor.fsm.store import StateStore
     from anchor.fsm.transaction import KeyRange
+
+_new = tuple.__new__  # takes half the time of a NamedTuple's constructor
 
 
 class ListQuery(NamedTuple):
@@ -88,23 +89,19 @@ def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | Co
                 yield CommonPrefix(common)
                 start = _prefix_successor(KEY_PREFIX + common)
                 break
-            _, mod_index, version, create_revision, mod_revision = unpack_header(record)
+            created, modified, version, created_at, modified_at = unpack_header(record)
             if record[0] == FORMAT_WITH_REVISIONS:
-                size_bytes, expiry = len(record) - HEADER_WITH_REVISIONS_BYTES, None
+                offset, expiry = HEADER_WITH_REVISIONS_BYTES, None
             else:
-                size_bytes = len(record) - header_bytes(record)
+                offset = header_bytes(record)
                 expiry = expiry_of(record) if expires(record) else None
-            full = decode_value(record) if with_values else None
-            yield ListedKey(
-                key,
-                mod_index,
-                version,
-                size_bytes,
-                create_revision,
-                mod_revision,
-                expiry,
-                full,
-            )
+            full = None
+            if with_values:
+                state = record[offset:], created, modified, version, created_at, modified_at, expiry
+                full = _new(KeyValue, state)
+            size_bytes = len(record) - offset
+            listed = key, modified, version, size_bytes, created_at, modified_at, expiry, full
+            yield _new(ListedKey, listed)
 
 
 def export_entries(

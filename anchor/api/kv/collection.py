@@ -12,6 +12,7 @@ from anchor.api.kv.ndjson import CHUNK_CHARACTERS, write_line, write_lines
 from anchor.api.kv.points import READ_AS, Points
 from anchor.api.kv.single_key import parse_consistency
 from anchor.api.kv.transactions import delete_prefix
+from anchor.conventions import packed_pages
 from anchor.event_loop.yielding import yield_to_loop
 
 if TYPE_CHECKING:
@@ -34,10 +35,12 @@ _UNSUPPORTED_HEADERS = (*CONDITION_HEADER_NAMES, "Content-Range")
 def get_keys(store: ApiStore, limits: Limits, req: falcon.Request, resp: falcon.Response) -> None:
     """List keys, or export keys and values if the client accepts NDJSON."""
     consistency = request_consistency(req)
-    if NDJSON in map(_media_type, req.accept.split(",")):
+    accepted = {*map(_media_type, req.accept.split(","))}
+    if NDJSON in accepted:
         _export(store, limits, req, resp, consistency)
     else:
-        send(list_keys(store, limits, raw_query(req), consistency), resp)
+        may_pack = packed_pages.MEDIA_TYPE in accepted
+        send(list_keys(store, limits, raw_query(req), consistency, may_pack=may_pack), resp)
     resp.set_header("Cache-Control", "no-store")
     resp.set_header("Vary", "Accept")
     resp.set_header("X-Consistency", consistency.value)

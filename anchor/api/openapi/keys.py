@@ -29,6 +29,7 @@ from anchor.api.openapi.common import (
     strict,
     text,
 )
+from anchor.conventions import packed_pages
 
 _BYTES = text(format="binary")
 _KEY = parameter(
@@ -98,7 +99,8 @@ _LIST = operation(
     "listKeys",
     "List or export keys. A page is a consistent snapshot in byte order, and may be short or empty "
     "although more keys follow. With `Accept: application/x-ndjson`, the response is a stream of "
-    "all permanent keys with their values, and only `prefix`, `revision` and `at` are allowed.",
+    "all permanent keys with their values, and only `prefix`, `revision` and `at` are allowed. "
+    f"The binary media type `{packed_pages.MEDIA_TYPE}` is reserved for anchor's own client.",
     {
         200: response(
             "A page of keys, or an export.",
