@@ -14,5 +14,7 @@ The conditions protect every key that exists. The history shows what they cannot
 created and deleted again, and a new key below a large prefix. Nothing is stored between runs,
 because the history also shows what an interrupted run has written.
 
+``reencrypt`` uses only a plan and the writer's batches, because it resolves its own conflicts.
+
 Here a *plan* is always the list of writes, and the parsed command line is the *request*.
 """

@@ -60,7 +60,7 @@ class Step(NamedTuple):
     value: bytes | None
     mod_index: int
     ends_expiry: bool
-    expiry: Mapping[str, str] = {}  # the ``ttl`` or ``session`` of an imported key
+    expiry: Mapping[str, object] = {}  # the ``ttl``, ``session`` or ``keep_ttl`` of the put
 
     @property
     def action(self) -> str:
@@ -143,7 +143,7 @@ class Plan:
         key: bytes,
         value: bytes | None,
         entry: Entry | None,
-        expiry: Mapping[str, str] | None = None,
+        expiry: Mapping[str, object] | None = None,
     ) -> None:
         """Add the step that replaces ``entry``. The key must follow all earlier ones."""
         was_encrypted = entry is not None and is_encrypted(entry.value)

@@ -22,6 +22,8 @@ from anchor.cli.options.options import (
     Option,
 )
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
+from anchor.cli.planned_writes.plan import Plan, PlanFileError, State
+from anchor.cli.planned_writes.writer import batches, fits, transaction
 from anchor.cli.remote.secret_lines import puts
 from anchor.cli.remote.secrets import decrypted, encrypted
 from anchor.cli.terminal.errors import SecretError, describe_file_error, fail, print_error
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.cli.planned_writes.plan import Step
     from anchor.client import Client
 
 _MAX_ATTEMPTS = 10
@@ -72,28 +75,44 @@ def _is_recipient(plan: RunSubcommand) -> bool:
 
 
 def _reencrypt_prefix(client: Client, plan: RunSubcommand) -> int:
-    subject, keys = f"reencrypt {plan.operands[0]}", []
-    for entry in client.items(os.fsencode(plan.operands[0])):
-        if is_encrypted(entry.value):
-            decrypted(plan, entry.key, entry.value)  # A wrong identity must change nothing.
-            keys.append(entry.key)
-    if not keys:
-        return fail(subject, "no key with this prefix has an encrypted value", NOT_FOUND)
-    count = 0
-    for key in keys:
-        try:
-            if _reencrypt_key(client, plan, key):
-                write_keys([key])
-                count += 1
-        except EditConflictError as error:
-            return fail(subject, f"stopped at {os.fsdecode(key)}: {error}", PRECONDITION_FAILED)
+    subject, count = f"reencrypt {plan.operands[0]}", 0
+    try:
+        with Plan() as writes:
+            _add_writes(client, plan, writes)  # A wrong identity must change nothing.
+            if not writes:
+                return fail(subject, "no key with this prefix has an encrypted value", NOT_FOUND)
+            for batch in batches(writes.steps(State.PENDING)):
+                for key in _write_batch(client, plan, batch):
+                    write_keys([key])
+                    count += 1
+    except PlanFileError as error:
+        return fail(subject, Effect.NONE.explain(error, "written"), ERROR)
+    except EditConflictError as error:
+        return fail(subject, str(error), PRECONDITION_FAILED)
     print(f"{counted(count, 'value is', 'values are')} re-encrypted", flush=True)
     return OK
 
 
-def _reencrypt_key(client: Client, plan: RunSubcommand, key: bytes) -> bool:
+def _add_writes(client: Client, plan: RunSubcommand, writes: Plan) -> None:
+    """Add the new ciphertext of each secret of the prefix."""
+    for entry in client.items(os.fsencode(plan.operands[0])):
+        if is_encrypted(entry.value):
+            value = encrypted(plan, entry.key, decrypted(plan, entry.key, entry.value))
+            writes.add(entry.key, value, entry, {"keep_ttl": True} if entry.expires else None)
+
+
+def _write_batch(client: Client, plan: RunSubcommand, batch: list[Step]) -> Iterator[bytes]:
+    """Yield the keys as they are written: together, or one by one if any has changed meanwhile."""
+    message = plan.options.get("message", "Re-encrypt")
+    is_written = fits(batch) and client.txn_json(transaction(batch), message=message)["succeeded"]
+    for step in batch:
+        if is_written or _reencrypt_key(client, plan, step.key, message):
+            yield step.key
+
+
+def _reencrypt_key(client: Client, plan: RunSubcommand, key: bytes, message: str) -> bool:
     """Swap the key's latest value. Return False if that is no longer an encrypted one."""
-    stored, message = client.get(key), plan.options.get("message", "Re-encrypt")
+    stored = client.get(key)
     for _ in range(_MAX_ATTEMPTS):
         if stored is None or not is_encrypted(stored):
             return False
@@ -104,7 +123,8 @@ def _reencrypt_key(client: Client, plan: RunSubcommand, key: bytes) -> bool:
             stored = conflict.value
         else:
             return True
-    raise EditConflictError("another client keeps rewriting the key; run it again", stored)
+    reason = "another client keeps rewriting the key; run it again"
+    raise EditConflictError(f"stopped at {os.fsdecode(key)}: {reason}", stored)
 
 
 def _reencrypt_files(plan: RunSubcommand) -> int:
@@ -193,9 +213,10 @@ SUBCOMMANDS = {
     "reencrypt": Subcommand(
         reencrypt, (0, 1),
         "The recipients replace the earlier ones. Plain values and the history stay as they are. "
-        "Nothing is written unless the identity decrypts every value. Each key is then written by "
-        "compare-and-swap, and keeps its TTL or lease. After an interruption, run it again. "
-        "--file needs no running cluster, and changes nothing in a file but its encrypted values.",
+        "Nothing is written unless the identity decrypts every value. The keys are then written in "
+        "batches by compare-and-swap, and keep their TTL or lease. After an interruption, run it "
+        "again. --file needs no running cluster, and changes nothing in a file but its encrypted "
+        "values.",
         examples=(
             "anchor.pyz reencrypt --file .env --identity key --recipients-file team.txt",
             "anchor.pyz reencrypt app/ --identity key.txt --recipients-file team.txt",

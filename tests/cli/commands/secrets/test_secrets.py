@@ -10,10 +10,11 @@ from functools import partial
 import pytest
 
 from anchor.cli.commands.secrets import reencrypt
+from anchor.cli.planned_writes import writer
 from anchor.client import DecryptionError, Refused
 from anchor.client.core.operations import Operations
-from anchor.client.editing import save_edit
 from anchor.client.encryption import decrypt, encrypt
+from anchor.client.http.pool import ConnectionPool
 from anchor.conventions.text import ENCRYPTED_PREFIX, ENCRYPTION_MARKER
 from tests.cli.commands.secrets.secret_keys import SECRET, ann, bob, key, opened
 from tests.support.backup.location_keys import age_program
@@ -315,18 +316,91 @@ def test_edit_takes_the_configured_recipients_only_for_a_secret(shell, client, k
 
 
 def test_reencrypt_keeps_a_concurrent_write(anchor, client, app, key, ann, bob, monkeypatch):
-    def save_late(*arguments):
-        monkeypatch.setattr(reencrypt, "save_edit", save_edit)
-        client.put(key, encrypt(b"rotated", [ann.public]), ttl=3600)
-        return save_edit(*arguments)
+    def before(name, plain):
+        function = getattr(reencrypt, name)
 
-    monkeypatch.setattr(reencrypt, "save_edit", save_late)
+        def call_late(*arguments):
+            monkeypatch.setattr(reencrypt, name, function)
+            client.put(key, encrypt(plain, [ann.public]), ttl=3600)
+            return function(*arguments)
+
+        monkeypatch.setattr(reencrypt, name, call_late)
+
+    before("transaction", b"outdated")
+    before("save_edit", b"rotated")
     client.put(f"{app}host", "db1")
     done = anchor("reencrypt", app, ann.identity, bob.recipient)
     assert done.out == f"{key}\n1 value is re-encrypted\n"
     assert (opened(client, key, bob), client.get(f"{app}host")) == (b"rotated", b"db1")
     assert client.entry(key).expires
     assert anchor("get", key, ann.identity).code == 1
+
+
+def test_reencrypt_leaves_what_is_no_secret_any_more(anchor, client, app, ann, bob, monkeypatch):
+    def send_late(batch):
+        client.put(f"{app}plain", "text")
+        client.delete(f"{app}gone")
+        return writer.transaction(batch)
+
+    for name in ("gone", "kept", "plain"):
+        client.put(app + name, encrypt(SECRET, [ann.public]), ttl=3600)
+    monkeypatch.setattr(reencrypt, "transaction", send_late)
+    done = anchor("reencrypt", app, ann.identity, bob.recipient)
+    assert done.out == f"{app}kept\n1 value is re-encrypted\n"
+    assert (client.get(f"{app}gone"), client.get(f"{app}plain")) == (None, b"text")
+    assert opened(client, f"{app}kept", bob) == SECRET
+
+
+def test_reencrypt_needs_one_request_and_revision_for_a_batch(
+    anchor, client, app, ann, bob, monkeypatch
+):
+    secrets = {f"{app}{number:03}": b"secret %d" % number for number in range(300)}
+    lines = (
+        {"key": key, "value": encrypt(each, [ann.public]).decode()} for key, each in secrets.items()
+    )
+    client.load("\n".join(map(json.dumps, lines)))
+    before, targets, call = client.revision_at("now"), [], ConnectionPool.exchange
+
+    def record(pool, node, request, *rest):
+        targets.append(request.path.partition("?")[0])
+        return call(pool, node, request, *rest)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ConnectionPool, "exchange", record)
+        done = anchor("reencrypt", app, ann.identity, bob.recipient)
+    assert done.out.splitlines() == [*secrets, "300 values are re-encrypted"]
+    assert [each for each in targets if each != "/sessions"] == ["/kv", "/txn", "/txn", "/txn"]
+    changes = list(client.log(app, since=before))
+    assert {(each.revision - before, each.message) for each in changes} == {
+        (number, "Re-encrypt") for number in (1, 2, 3)
+    }
+    assert {key: opened(client, key, bob) for key in secrets} == secrets
+
+
+def test_reencrypt_keeps_each_ttl_and_lease_in_a_batch(anchor, client, app, key, ann, bob):
+    def lifetimes():
+        return [
+            (each.session, round(each.seconds_left or 0, -3)) for each in client.keys(app).entries
+        ]
+
+    session = client.administer("POST", "/sessions", {"ttl_seconds": 2000})["session"]
+    value = client.get(key).decode()
+    client.load(json.dumps({"key": f"{app}leased", "value": value, "session": session}))
+    revision = client.put(f"{app}timed", value, ttl=3000).revision
+    before = lifetimes()
+    assert before == [(session[:16], 2000), (None, 0), (None, 3000)]
+    assert anchor("reencrypt", app, ann.identity, bob.recipient).code == 0
+    assert lifetimes() == before
+    assert [each.mod_revision for each in client.items(app)] == [revision + 1] * 3
+
+
+def test_reencrypt_writes_a_value_that_fits_no_transaction(
+    anchor, client, app, key, ann, bob, monkeypatch
+):
+    monkeypatch.setattr(writer, "MAX_TRANSACTION_BYTES", 100)
+    monkeypatch.setattr(reencrypt, "transaction", None)
+    assert anchor("reencrypt", app, ann.identity, bob.recipient).code == 0
+    assert opened(client, key, bob) == SECRET
 
 
 def test_reencrypt_writes_nothing_unless_it_can_decrypt_all(anchor, client, app, key, ann, bob):
