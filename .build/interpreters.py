@@ -42,7 +42,7 @@ def switch_if_needed(arguments: "Sequence[str]") -> None:
         return
     if sys.platform == "win32":
         raise BuildError(USE_WSL)
-    if not is_supported_host() or search.has_switched():
+    if not is_supported_host() or search.has_option(search.SWITCHED):
         raise unsupported("use another machine")
     python = search.find(cpython.VERSION, PROBE, str(LOCKS))
     if python:

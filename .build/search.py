@@ -1,13 +1,11 @@
 """Looks for a Python that can run anchor.pyz, or explains why this host cannot.
 
 The build uses the same search, so only the functions for anchor.pyz import its ``__main__``.
-This file must parse in Python 2.7 and later.
+This file must parse in Python 2.7 and later. Where ``python3`` is another version, every command
+loads it, so modules are imported only when they are needed.
 """
 
-import glob
 import os
-import select
-import subprocess
 import sys
 
 # Run by another interpreter with the archive as its argument. Prints the interpreter's own path,
@@ -22,6 +20,8 @@ if names["is_supported"](names["current_platform"]()):
 PROBE_SECONDS = 20
 # An -X option that marks the second interpreter, so that it never starts a third.
 SWITCHED = "anchor_switched"
+# An -X option that marks an interpreter that was chosen by its name alone, and may still search.
+GUESSED = "anchor_guessed"
 
 
 def complaint(current):
@@ -54,6 +54,8 @@ def candidates(version):
     for directory in os.environ.get("PATH", os.defpath).split(os.pathsep):
         if os.path.isabs(directory):
             yield os.path.join(directory, name)
+    import glob
+
     setting, home = os.environ.get, os.environ.get("HOME", "")
     pyenv = setting("PYENV_ROOT") or os.path.join(home, ".pyenv")
     data = setting("XDG_DATA_HOME") or os.path.join(home, ".local", "share")
@@ -70,6 +72,9 @@ def probe(program, code, argument):
 
     The name proves nothing: pyenv has a shim for each version, but only the selected ones work.
     """
+    import select
+    import subprocess
+
     command = [program, "-I", "-S", "-c", code, argument]
     with open(os.devnull, "r+b") as null:
         try:
@@ -93,17 +98,41 @@ def find(version, code, argument):
     return None
 
 
-def has_switched():
-    """Return whether this interpreter is already the result of a search."""
-    return SWITCHED in getattr(sys, "_xoptions", {})
+def has_option(name):
+    """Return whether this interpreter was started with an -X option."""
+    return name in getattr(sys, "_xoptions", {})
+
+
+def restart(python, option):
+    """Re-execute anchor.pyz under an interpreter."""
+    os.execv(python, [python, "-I", "-S", "-X", option] + sys.argv)
+
+
+def guess_interpreter(version):
+    """Re-execute anchor.pyz under the first real executable of this version, if there is one.
+
+    That saves the probe, which is a third interpreter. A shim is a script, or a link to a program
+    with another name. If the guess is wrong, as for a free-threaded build, that Python searches.
+    """
+    for program in filter(os.path.isfile, candidates(version)):
+        if os.path.basename(os.path.realpath(program)) != "python" + version:
+            continue
+        try:
+            with open(program, "rb") as file:
+                if file.read(4) == b"\x7fELF":
+                    restart(program, GUESSED)
+        except (IOError, OSError):
+            pass
 
 
 def switch_interpreter(current):
     """Re-execute anchor.pyz under a supported interpreter, or exit with one line."""
     from __main__ import BUILT_FOR, is_supported_host
 
-    if is_supported_host(current) and not has_switched():
+    if is_supported_host(current) and not has_option(SWITCHED):
+        if not has_option(GUESSED):
+            guess_interpreter(BUILT_FOR["python"])
         python = find(BUILT_FOR["python"], PROBE, sys.argv[0])
         if python:
-            os.execv(python, [python, "-I", "-S", "-X", SWITCHED] + sys.argv)
+            restart(python, SWITCHED)
     sys.exit(complaint(current))

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.packaging.interpreters import TOO_NEW, TOO_OLD, find_python
-from tests.support.packaging.built_file import PYTHON
+from tests.support.packaging.built_file import PYTHON, copy_cache
 
 pytestmark = pytest.mark.extended
 
@@ -27,10 +28,10 @@ def cache(tmp_path_factory):
 def start(plain, cache, tmp_path):
     """Run the file with the directories ``first`` and ``second`` as the whole PATH."""
 
-    def start(python, *arguments):
+    def start(python, *arguments, options=()):
         path = f"{tmp_path}/first:{tmp_path}/second:."
         environment = {"PATH": path, "HOME": str(tmp_path), "SHIV_ROOT": str(cache)}
-        command = [python, plain, *arguments]
+        command = [python, *options, plain, *arguments]
         return subprocess.run(
             command, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False
         )
@@ -54,6 +55,44 @@ def test_the_right_interpreter_is_found_behind_a_failing_shim(other, start, tmp_
     result = start(other, "--version")
     assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout.startswith("anchor ")
+
+
+def test_a_real_interpreter_is_started_without_a_probe(other, start, tmp_path):
+    script(tmp_path / "first", "exit 127")
+    (tmp_path / "second").mkdir()
+    (tmp_path / "second" / PYTHON.name).symlink_to(PYTHON)
+    result = start(other, "--version", options=("-X", "importtime"))
+    assert result.stdout.startswith("anchor ")
+    imported = {line.split()[-1] for line in result.stderr.splitlines()}
+    assert {"search", "subprocess"} & imported == {"search"}
+
+
+@pytest.mark.parametrize("has_right_one", [True, False])
+def test_a_real_interpreter_of_another_version_continues_the_search(
+    other, start, tmp_path, has_right_one
+):
+    (tmp_path / "first").mkdir()
+    shutil.copy(other, tmp_path / "first" / PYTHON.name)
+    (tmp_path / "lib").symlink_to(other.resolve().parents[1] / "lib")
+    if has_right_one:
+        script(tmp_path / "second", f'exec {PYTHON} "$@"')
+    result = start(other, "--version")
+    assert result.stdout.startswith("anchor ") == has_right_one
+    assert ("found no such Python" in result.stderr) != has_right_one
+
+
+def test_a_link_to_a_version_manager_is_not_taken_for_python(other, start, tmp_path):
+    (tmp_path / "first").mkdir()
+    (tmp_path / "first" / PYTHON.name).symlink_to("/bin/false")
+    script(tmp_path / "second", f'exec {PYTHON} "$@"')
+    assert start(other, "--version").stdout.startswith("anchor ")
+
+
+def test_any_python_starts_the_default_file(other, pyz, pyz_cache, tmp_path):
+    copy_cache(pyz_cache, tmp_path / "cache")
+    environment = {"PATH": "", "SHIV_ROOT": f"{tmp_path}/cache"}
+    output = subprocess.check_output([other, pyz, "--version"], env=environment)
+    assert output.startswith(b"anchor ")
 
 
 def test_an_old_python_passes_on_the_arguments_and_the_exit_status(start, tmp_path):
