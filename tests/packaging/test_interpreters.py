@@ -80,6 +80,25 @@ def test_a_python_without_ensurepip_gets_an_installation_hint(
         build_zipapp.switch_if_needed([])
 
 
+@pytest.mark.parametrize(
+    ("system", "arguments", "is_plain"),
+    [
+        ("linux", [], False),
+        ("linux", ["--arch=arm64"], False),
+        ("linux", ["--plain"], True),
+        ("linux", ["--arch=all"], True),
+        ("darwin", [], True),
+        ("darwin", ["--arch=x86_64"], True),
+    ],
+)
+def test_the_file_is_standalone_wherever_that_is_possible(monkeypatch, system, arguments, is_plain):
+    monkeypatch.setattr(sys, "platform", system)
+    assert build_zipapp.parse(arguments).plain == is_plain
+    if is_plain:
+        with pytest.raises(SystemExit):
+            build_zipapp.parse([*arguments, "--standalone"])
+
+
 def test_the_project_names_the_version_of_the_build() -> None:
     assert (ROOT / ".python-version").read_text() == f"{build_zipapp.cpython.VERSION}\n"
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
