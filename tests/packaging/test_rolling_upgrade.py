@@ -1,7 +1,8 @@
-"""Installed clusters go from the last release's file to this one and back, and keep serving."""
+"""Installed clusters go from the last release's plain file to this one and back, while serving."""
 
 from __future__ import annotations
 
+import re
 import subprocess
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 from tests.packaging.reader import COMMAND, Reader, starts
 from tests.packaging.ssh_hosts import HOME, Site
 from tests.packaging.systemd_machine import why_unavailable
-from tests.support.packaging.built_file import ROOT, build, shared_directory, unpack_once
+from tests.support.packaging.built_file import PYTHON, ROOT, build, shared_directory, unpack_once
 from tests.support.programs.debian import locked
 from tests.support.released.versions import RELEASED
 
@@ -22,6 +23,7 @@ pytestmark = [
 
 HOSTS = "host1 host2 host3"
 INSTALL = "sudo /usr/local/bin/anchor.pyz install"
+UNIT = "/etc/systemd/system/anchor.service"
 SETTINGS = "/etc/anchor/anchor.toml"
 
 
@@ -33,7 +35,8 @@ def released_pyz(tmp_path_factory):
             archive = subprocess.check_output(["git", "archive", RELEASED[-1].commit], cwd=ROOT)
             (checkout := directory / "checkout").mkdir(exist_ok=True)
             subprocess.run(["tar", "-xC", checkout], input=archive, check=True)
-            build(checkout, directory / "anchor.pyz")
+            options = [] if RELEASED[-1].version == "0.12.0" else ["--plain"]  # then the default
+            build(checkout, directory / "anchor.pyz", PYTHON, *options)
     return directory / "anchor.pyz"
 
 
@@ -63,13 +66,17 @@ def prepare(reader):
 
 
 def roll(site, reader, file):
-    """Run the script while a client counts. Each node must restart once, and no write may fail."""
+    """Run the script while a client counts. Each node must restart once, and no write may fail.
+
+    Returns what the script has printed.
+    """
     before = starts(site)
-    reader.run(
+    output = reader.run(
         "rm -f done\n"
         "(n=0; until [ -e done ]; do ./anchor.pyz put count $((n += 1)) --timeout 1m >/dev/null\n"
         "  echo $n >count; sleep 0.5; done) &\n"
-        f"trap 'touch done' EXIT\nbash upgrade.sh {file} {HOSTS}\ntouch done\nwait $!"
+        f"trap 'touch done' EXIT\nbash upgrade.sh {file} {HOSTS}\ntouch done\nwait $!",
+        with_errors=True,
     )
     assert starts(site) == [each + 1 for each in before]
     for number in site.hosts:
@@ -78,6 +85,7 @@ def roll(site, reader, file):
         )
         count = reader.run(f"./anchor.pyz get count --endpoints host{number}:8001")
         assert count == reader.run("cat count").strip()
+    return output
 
 
 def refusal(site, reader, command):
@@ -95,8 +103,13 @@ def test_a_plain_cluster_keeps_its_consent_and_can_then_be_secured(site):
     reader.run(create.replace("./anchor.pyz", "XDG_CONFIG_HOME=$PWD/elsewhere ./anchor.pyz"))
     reader.run(install.replace("--secure node$n", "--insecure"))
     prepare(reader)
+    python = "/opt/system-python/bin/python3.14"
+    reader.run_on(1, f"sudo sed -i 's|^ExecStart=|&{python} |' {UNIT}")
+    reader.run_on(1, "sudo systemctl daemon-reload")
 
-    roll(site, reader, "new/anchor.pyz")
+    output = roll(site, reader, "new/anchor.pyz")
+    assert re.findall("OpenSSL, which the updates of (.*) do not reach", output) == HOSTS.split()
+    assert python not in reader.run_on(1, "sudo systemctl show --property=ExecStart anchor")
 
     def is_insecure():
         return "ANCHOR_INSECURE" in reader.run_on(1, "sudo systemctl cat anchor")
@@ -131,4 +144,4 @@ def test_a_secure_cluster_needs_no_flag_and_stays_secure(site):
     errors = refusal(site, reader, f"ssh host1 {INSTALL} --host 127.0.0.1")
     assert "this data has required TLS" in errors
     reader.run_on(1, f"sudo mv {SETTINGS}.good {SETTINGS}")
-    roll(site, reader, "./anchor.pyz")
+    assert "OpenSSL" not in roll(site, reader, "./anchor.pyz")

@@ -86,7 +86,7 @@ def unit_value(machine: Machine, name: str) -> str:
 @pytest.mark.extended
 def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     """The data survives an uninstall, and the next installation uses it."""
-    output = run(machine, PYTHON, pyz, "install", "--id", "node1")
+    output = run(machine, pyz, "install", "--id", "node1")
     assert "started anchor.service" in output
     assert unit_value(machine, "ActiveState") == "active"
     run(machine, "anchor.pyz", "ready", "--wait=60")
@@ -117,14 +117,14 @@ def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     assert machine.run("systemctl", "cat", "anchor").returncode != 0
     assert machine.run("id", "anchor").returncode != 0
     assert run(machine, "stat", "--format=%U", DATA).strip() == "root"
-    run(machine, PYTHON, pyz, "install", "--id", "node1")
+    run(machine, pyz, "install", "--id", "node1")
     run(machine, "anchor.pyz", "ready", "--wait=60")
     assert run(machine, "anchor.pyz", "get", "k") == "kept"
 
 
 @pytest.mark.extended
 def test_the_service_returns_after_sighup_but_not_after_a_stop(machine: Machine, pyz: Path) -> None:
-    run(machine, PYTHON, pyz, "install", "--id", "node1")
+    run(machine, pyz, "install", "--id", "node1")
     run(machine, "kill", "-HUP", unit_value(machine, "MainPID"))
     eventually("it runs again", lambda: unit_value(machine, "NRestarts") == "1")
     run(machine, "anchor.pyz", "ready", "--wait=60")
@@ -134,7 +134,7 @@ def test_the_service_returns_after_sighup_but_not_after_a_stop(machine: Machine,
 
 def test_install_warns_of_a_downgrade_and_performs_it(machine: Machine, pyz: Path) -> None:
     """Only the version of the installed file is read, so a stub stands in for a newer one."""
-    install = (PYTHON, pyz, "install", "--id=node1")
+    install = (pyz, "install", "--id=node1")
     stub = """if True:
         import zipfile
         with zipfile.ZipFile("/usr/local/bin/anchor.pyz", "w") as file:
@@ -169,7 +169,7 @@ def runtime_unit(machine: Machine, name: str, text: str) -> Iterator[None]:
 
 
 def test_a_failed_install_leaves_the_node_serving(machine: Machine, pyz: Path) -> None:
-    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, pyz, "install", "--id=node1")
     run(machine, "anchor.pyz", "put", "k", "kept", "--timeout=60")
     main, files = unit_value(machine, "MainPID"), installed_files(machine)
     run(machine, "systemd-run", "--unit=busy", "--socket-property=ListenStream=8099", "true")
@@ -206,7 +206,7 @@ def test_a_failed_install_leaves_the_node_serving(machine: Machine, pyz: Path) -
 @pytest.mark.extended
 def test_a_change_is_kept_without_a_quorum(machine: Machine, pyz: Path) -> None:
     pair = ("--bootstrap-expect=2", "--peers=localhost:7001,localhost:7002")
-    run(machine, PYTHON, pyz, "install", "--id=a", *pair)
+    run(machine, pyz, "install", "--id=a", *pair)
     peer = ("anchor.pyz", "--id=b", "--dir=/var/lib/anchor/b", "--port=7002", "--http-port=8002")
     run(machine, "systemd-run", "--unit=d", "--uid=anchor", "-pCacheDirectory=anchor", *peer, *pair)
     run(machine, "anchor.pyz", "ready", "--wait=60")
@@ -220,7 +220,7 @@ def test_backups_need_their_mount_but_the_start_does_not(
 ) -> None:
     run(machine, "sh", "-c", "mkdir /mnt/my-nas && echo nas /mnt/my-nas tmpfs rw >/etc/fstab")
     request.addfinalizer(lambda: machine.run("rm", "/etc/fstab"))
-    install = (PYTHON, pyz, "install", "--id=node1", "--backup-to=/mnt/my-nas/backups")
+    install = (pyz, "install", "--id=node1", "--backup-to=/mnt/my-nas/backups")
     reason = "/mnt/my-nas is in /etc/fstab but is not mounted"
     assert reason in machine.run(*install).stderr
     assert run(machine, "ls", "/mnt/my-nas") == ""
@@ -252,7 +252,7 @@ def test_backups_need_their_mount_but_the_start_does_not(
 def test_the_backup_directory_is_created_where_root_has_no_privileges(
     machine: Machine, pyz: Path
 ) -> None:
-    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, pyz, "install", "--id=node1")
     run(machine, "install", "-d", "-m700", "-oanchor", "/srv/ours")
     run(machine, "install", "-d", "-m755", "-o4711", "/srv/theirs")
     squashed = ("setpriv", "--bounding-set=-dac_override", "anchor.pyz", "install")
@@ -265,7 +265,7 @@ def test_install_uses_the_groups_of_an_existing_account_and_of_the_unit(
     machine: Machine, pyz: Path
 ) -> None:
     run(machine, "useradd", "--system", "--no-user-group", "anchor")
-    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, pyz, "install", "--id=node1")
     run(machine, "install", "-d", "-m2770", "-gbin", "/srv/team", "/srv/team/backups")
     # A file server ignores the capability with which the command reads local files.
     install = ("setpriv", "--bounding-set=-dac_read_search", "anchor.pyz", "install")
@@ -299,10 +299,28 @@ def test_a_standalone_file_replaces_a_plain_one_and_needs_no_python(
     assert cache() == plain_cache
 
 
+@pytest.mark.extended
+def test_install_over_a_plain_file_warns_once_and_stops_naming_its_python(
+    machine: Machine, plain: Path, standalone: Path
+) -> None:
+    python = "/opt/system-python/bin/python3.14"
+    with ExitStack() as undo:
+        run(machine, "mv", "/usr/bin/python3", "/usr/bin/no-python3")
+        undo.callback(run, machine, "mv", "/usr/bin/no-python3", "/usr/bin/python3")
+        for _ in range(2):
+            done = machine.run(python, plain, "install", "--id=node1")
+            assert (done.returncode, "OpenSSL" in done.stderr) == (0, False), done.stderr
+    assert "/opt/system-python" in unit_value(machine, "ExecStart")
+    for warns in True, False:
+        done = machine.run(standalone, "install")
+        assert (done.returncode, "OpenSSL" in done.stderr) == (0, warns), done.stderr
+    assert "python" not in unit_value(machine, "ExecStart")
+
+
 def test_install_gives_the_service_no_file_that_its_data_links_to(
     machine: Machine, pyz: Path, pyz_cache: Path
 ) -> None:
-    install = (PYTHON, pyz, "install", "--id=node1", "--dir=/srv/linking")
+    install = (pyz, "install", "--id=node1", "--dir=/srv/linking")
     run(machine, *install)
     run(machine, "anchor.pyz", "uninstall")
     machine.fill_cache(pyz_cache, CACHE)
@@ -316,7 +334,7 @@ def test_credentials_for_s3_are_protected_and_reach_the_sandboxed_node(
 ) -> None:
     """Nothing listens at the endpoint, so the node reports that after it has signed a request."""
     variables = {"AWS_ENDPOINT_URL": "http://127.0.0.1:9000", **WRITER}
-    install = (PYTHON, pyz, "install", "--id=node1", "--backup-to=s3://bucket/anchor")
+    install = (pyz, "install", "--id=node1", "--backup-to=s3://bucket/anchor")
     run(machine, "env", *(f"{name}={value}" for name, value in variables.items()), *install)
     assert run(machine, "stat", "--format=%U %a", "/etc/anchor/aws.env") == "root 600\n"
     holders = run(machine, "grep", "-rl", "writer-secret", "/etc/anchor", "/etc/systemd/system")
@@ -352,7 +370,7 @@ def test_the_service_starts_while_shared_storage_is_down_and_follows_remounts(
     pair = ("--bootstrap-expect=2", "--peers=localhost:7001,localhost:7002")
     shared = ("--witness=/mnt/nas/witness", "--backup-to=/mnt/nas/backups", "--backup-continuous")
     reminder = "If the cluster is new, install the other nodes too"
-    assert reminder in run(machine, PYTHON, pyz, "install", "--id=a", *pair, *shared)
+    assert reminder in run(machine, pyz, "install", "--id=a", *pair, *shared)
     peer = ("anchor.pyz", "--id=b", "--dir=/var/lib/anchor/b", "--port=7002", "--http-port=8002")
     run(machine, "systemd-run", "--unit=b", "--uid=anchor", "-pCacheDirectory=anchor", *peer, *pair)
     request.addfinalizer(lambda: machine.run("systemctl", "stop", "b"))
@@ -399,7 +417,7 @@ def test_hosts_with_different_uids_share_the_witness_and_the_backups(
         "--witness=/srv/witness",
     )
     flags += ("--backup-to=/srv/backups", "--backup-continuous")
-    strictly = ("sh", "-c", 'umask 077 && exec "$@"', "sh", PYTHON, pyz)
+    strictly = ("sh", "-c", 'umask 077 && exec "$@"', "sh", pyz)
     run(machine, *strictly, "install", "--id=a", f"--dir={data}", *flags)
     assert data in unit_value(machine, "RequiresMountsFor").replace("\\", "")
     peer = ("anchor.pyz", "--id=b", "--dir=/srv/b/data", "--port=7002", "--http-port=8002", *flags)
@@ -413,7 +431,7 @@ def test_hosts_with_different_uids_share_the_witness_and_the_backups(
     )
 
     def is_archived(port: int) -> bool:
-        run(machine, PYTHON, pyz, "put", "k", "v", f"--endpoints=localhost:{port}", "--timeout=60")
+        run(machine, pyz, "put", "k", "v", f"--endpoints=localhost:{port}", "--timeout=60")
         status = json.loads(run(machine, "curl", "--silent", f"localhost:{port}/status"))
         archive = status["archive"]
         is_usable = not (archive["waiting_for"] or archive["failure"])
@@ -444,7 +462,7 @@ def test_install_ignores_ports_held_by_its_own_starting_service(
 ) -> None:
     """A starting service holds its ports, and so does one in a restart loop."""
     drop_in = "/run/systemd/system/anchor.service.d"
-    run(machine, PYTHON, pyz, "install", "--id=node1")
+    run(machine, pyz, "install", "--id=node1")
     run(machine, "systemctl", "stop", "anchor")
     run(machine, "mkdir", drop_in)
     run(machine, "sh", "-c", f"printf '[Service]\\nExecStartPost=sleep 900\\n' >{drop_in}/a.conf")
@@ -459,8 +477,8 @@ def test_install_ignores_ports_held_by_its_own_starting_service(
 @pytest.mark.extended
 def test_the_watchdog_restarts_a_hung_node(machine: Machine, pyz: Path) -> None:
     """The parent process stays healthy meanwhile. Also checks that the keys are private."""
-    run(machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost")
-    run(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/certificates/node1")
+    run(machine, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost")
+    run(machine, pyz, "install", "--id=node1", "--secure=/srv/certificates/node1")
     keys = run(machine, "find", "/etc/anchor/secure", "-perm", "600", "-user", "anchor")
     assert sorted(keys.split()) == [
         f"/etc/anchor/secure/{name}" for name in ("admin.hash", "node.crt", "node.key")
@@ -492,11 +510,11 @@ def test_install_checks_that_the_service_can_read_other_tls_files(
     machine: Machine, pyz: Path
 ) -> None:
     """They stay in place, so that the service sees their renewals."""
-    run(machine, PYTHON, pyz, "secure", "new", "/srv/company", "--node=node1=localhost")
+    run(machine, pyz, "secure", "new", "/srv/company", "--node=node1=localhost")
     for directory in ("/srv/server", "/root/server"):
         run(machine, "install", "-Dt", directory, "-m600", "/srv/company/node1/node.key")
     run(machine, "install", "-m644", "/srv/company/node1/node.crt", "/srv/server")
-    install = (PYTHON, pyz, "install", "--id=node1", "--secure=/srv/company/node1")
+    install = (pyz, "install", "--id=node1", "--secure=/srv/company/node1")
     install += ("--cert-file=/srv/server/node.crt", "--client-cert-auth")
     rejected = machine.run(*install, "--key-file=/root/server/node.key")
     assert "/root/server/node.key: the service cannot access this path" in rejected.stderr
@@ -515,9 +533,9 @@ def test_a_secure_node_is_found_and_gets_new_certificates_without_a_restart(
 ) -> None:
     """The certificates come from another machine, so this one has no default credentials."""
     run(machine, "rm", "-rf", "/srv/pki", "/root/.machine-config")
-    secure = ("env", "XDG_CONFIG_HOME=/srv/elsewhere", PYTHON, pyz, "secure")
+    secure = ("env", "XDG_CONFIG_HOME=/srv/elsewhere", pyz, "secure")
     run(machine, *secure, "new", "/srv/pki", "--node=node1=127.0.0.2")
-    run(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/pki/node1", *flags.split())
+    run(machine, pyz, "install", "--id=node1", "--secure=/srv/pki/node1", *flags.split())
     run(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
     assert "needs a token, and none was given" in machine.run("anchor.pyz", "doctor").stderr
     assert "--token-file" in machine.run("anchor.pyz", "status").stdout
@@ -581,7 +599,7 @@ def test_a_registered_service_is_drained(machine: Machine, pyz: Path, *, is_drai
         "-- /opt/web/server": f"--drain 1h -- {PYTHON} -m http.server -b 127.0.0.1 8080",
     }
     unit = page.service_unit(changes | ({} if is_drained else {"KillMode=mixed": ""}))
-    run(machine, PYTHON, pyz, "install", "--id", "node1")
+    run(machine, pyz, "install", "--id", "node1")
     run(machine, "anchor.pyz", "ready", "--wait=60")
     run(machine, "sh", "-c", 'echo "$0" >/etc/systemd/system/web.service', unit)
     run(machine, "systemctl", "daemon-reload")
