@@ -166,8 +166,11 @@ def _real(path: Path) -> Path:
 
 def write_directory(keys: Keys) -> dict[str, bytes]:
     """Return the files by relative path. Raises RenderError."""
+    checked = set[bytes]()  # directories, each with its final /
     for name in keys.keys:
-        for part in name.split(b"/"):
+        last = name.rpartition(b"/")[2]
+        is_checked = (directory := name.removesuffix(last)) in checked
+        for part in (last,) if is_checked else name.split(b"/"):
             if not part:
                 reason = "is empty, or has a / at its start, at its end or after another"
             elif part in {b".", b".git"} or part.startswith(b".."):  # ``import`` skips these too
@@ -178,5 +181,7 @@ def write_directory(keys: Keys) -> dict[str, bytes]:
                 continue
             advice = "rename it, or change the prefix"
             raise keys.error(name, f"cannot be a file: its relative name {reason}; {advice}")
-        keys.check_nesting(name)
+        if not is_checked:
+            keys.check_nesting(name)
+            checked.add(directory)
     return {os.fsdecode(name): value for name, value in keys.keys.items()}

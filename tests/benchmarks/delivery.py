@@ -88,7 +88,7 @@ def idle_share_of_a_core() -> float:
         assert inputs.keys == "app/"
         path = inputs.directory / "synced"
         process = stack.enter_context(syncing(inputs.variables, path, ("--format", "dir")))
-        time.sleep(3.5 * RECHECK_SECONDS)
+        time.sleep(4.5 * RECHECK_SECONDS)
         before, seconds = cpu_seconds(process.pid), IDLE_PASSES * RECHECK_SECONDS
         time.sleep(seconds)
         return (cpu_seconds(process.pid) - before) / seconds
