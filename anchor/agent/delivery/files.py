@@ -17,6 +17,7 @@ import os
 import re
 import shutil
 import stat
+from collections import deque
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -31,7 +32,7 @@ from anchor.system.file_access import copy_extended_attributes
 from anchor.system.file_status import exists, is_dir, is_file
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
 type Content = bytes | dict[str, bytes]
 """That of a file, or those of a directory's files by their relative paths."""
@@ -39,6 +40,9 @@ type Content = bytes | dict[str, bytes]
 PRIVATE = 0o600
 OWN_PREFIX = ".anchor-"
 """Begins the names of our own files, which a pattern such as ``*.conf`` does not match."""
+
+SYNC_THREADS = 8
+"""Each file waits for the disk, which serves concurrent syncs with one flush."""
 
 GRANULARITY_SECONDS = 3.0  # exceeds that of the timestamps of every file system; FAT has 2 s
 REREAD_SECONDS = 600.0
@@ -220,14 +224,12 @@ class Destination:
         if self.is_directory and not exists(root):
             self._make_directory(root)
             fsync.sync_directory(root.parent)
-        staged: dict[Path, Path] = {}
+        written = {path: file for path, file in changed.items() if file is not None}
+        staged = {path: root / self._temporary_name(n) for n, path in enumerate(written)}
         below = {path.parent: path for path in changed}  # a file of each directory
         parents = {directory: _parents_below(root, path) for directory, path in below.items()}
         try:
-            for path, file in changed.items():
-                if file is not None:
-                    staged[path] = root / self._temporary_name(len(staged))
-                    _create(staged[path], file, path)
+            _concurrently(lambda path: _create(staged[path], written[path], path), [*written])
             for path in changed.keys() - staged.keys():  # first, as ``a/b`` may replace ``a``
                 _delete(root, path)
             for path, temporary in staged.items():
@@ -240,8 +242,7 @@ class Destination:
                 _remove(temporary)
             raise
         directories = {each for chain in parents.values() for each in (root, *chain)}
-        for directory in filter(is_dir, directories):
-            fsync.sync_directory(directory)
+        _concurrently(fsync.sync_directory, [*filter(is_dir, directories)])
 
     @contextlib.contextmanager
     def candidate(self, content: Content, directory: Path) -> Iterator[Path]:
@@ -273,6 +274,29 @@ class Destination:
             path.mkdir(0o700)
             readers = self.mode & 0o044
             path.chmod(path.stat().st_mode & stat.S_ISGID | 0o700 | readers | readers >> 2)
+
+
+def _concurrently(function: Callable[[Path], None], paths: list[Path]) -> None:
+    """Call a function for each path. An error ends that early, once the running calls return."""
+    if len(paths) <= SYNC_THREADS:
+        for path in paths:
+            function(path)
+        return
+    from concurrent import futures  # noqa: PLC0415 - most destinations have one file
+
+    remaining = iter(paths)
+
+    def work() -> None:
+        for path in remaining:
+            function(path)
+
+    with futures.ThreadPoolExecutor(SYNC_THREADS) as pool:
+        try:
+            workers = [pool.submit(work) for _ in range(SYNC_THREADS)]
+            for worker in futures.as_completed(workers):
+                worker.result()
+        finally:
+            deque(remaining, maxlen=0)  # leaves no path for the other workers
 
 
 def _read(path: str, status: os.stat_result) -> File:

@@ -1,5 +1,7 @@
 """Atomic files and directories, and the journal of their changes."""
 
+import errno
+import itertools
 import os
 import shutil
 import stat
@@ -14,6 +16,7 @@ from anchor.agent.delivery.journal import Journal
 from anchor.agent.delivery.reconciler import RECHECK_SECONDS
 from anchor.agent.delivery.target import DeliveryError
 from anchor.system import fsync
+from tests.support.syncs import SyncRecorder
 from tests.support.waiting import eventually
 
 
@@ -112,6 +115,37 @@ def test_a_damaged_journal_is_named(tmp_path):
     (tmp_path / ".anchor-d.state").write_text("[")
     with pytest.raises(DeliveryError, match=r"\.anchor-d\.state is damaged; remove it"):
         deliver(tmp_path / "d", {})
+
+
+MANY_FILES = {f"{number}/file": b"new" for number in range(4 * files.SYNC_THREADS)}
+
+
+def test_the_syncs_of_many_files_overlap_and_all_are_durable(tmp_path, monkeypatch):
+    recorder, sync = SyncRecorder(monkeypatch), fsync.sync
+    together = threading.Barrier(files.SYNC_THREADS, timeout=30)
+
+    def sync_together(descriptor):
+        if stat.S_ISREG(os.fstat(descriptor).st_mode):
+            together.wait()
+        sync(descriptor)
+
+    monkeypatch.setattr(fsync, "sync", sync_together)
+    write_destination(tmp_path / "d", MANY_FILES)
+    assert (tree(tmp_path / "d"), recorder.unsynced(tmp_path / "d")) == (MANY_FILES, [])
+
+
+def test_a_full_disk_changes_none_of_many_files(tmp_path, monkeypatch):
+    write_destination(tmp_path, old := dict.fromkeys(MANY_FILES, b"old"))
+    numbers = itertools.count()
+
+    def fail_once(_descriptor):
+        if next(numbers) == len(MANY_FILES) // 2:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(fsync, "sync", fail_once)
+    with pytest.raises(DeliveryError, match="free some space"):
+        write_destination(tmp_path, MANY_FILES)
+    assert tree(tmp_path) == old
 
 
 class IdleDirectory:
