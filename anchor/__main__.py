@@ -26,13 +26,22 @@ def main() -> int:
     gc_tuning.raise_threshold()
     gc_tuning.disable()
 
-    from anchor.cli import deferred_imports, process  # noqa: PLC0415 - see above
+    from anchor.cli import process, quick  # noqa: PLC0415 - see above
 
     process.reset_streams_and_signals()
     if os.getpid() == 1:
         from anchor.agent.runner.signals import fork_init  # noqa: PLC0415 - see above
 
         fork_init()
+    try:
+        exit_code = quick.run(sys.argv[1:], os.environ)
+    except quick.DeclinedError as declined:
+        idempotency_key = declined.idempotency_key
+    else:
+        process.skip_cleanup(exit_code)
+        return exit_code
+    from anchor.cli import deferred_imports  # noqa: PLC0415 - see above
+
     deferred_imports.start()
     from anchor.cli.parse import parse_command_line  # noqa: PLC0415 - see above
     from anchor.cli.usage.help import program_name  # noqa: PLC0415 - see above
@@ -41,7 +50,7 @@ def main() -> int:
     from anchor.cli import run  # noqa: PLC0415 - not needed for parsing
 
     gc_tuning.freeze_and_enable()
-    exit_code = run.execute(plan)
+    exit_code = run.execute(plan, idempotency_key)
     process.skip_cleanup(exit_code)
     return exit_code
 

@@ -10,6 +10,7 @@ import importlib
 import os
 import signal
 import sys
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -36,8 +37,13 @@ _MODULES = {
 }
 
 
-def execute(plan: actions.Plan) -> int:
-    """Execute the plan and return the exit code. A ``StartError`` prints without a traceback."""
+def execute(plan: actions.Plan, idempotency_key: str = "") -> int:
+    """Execute the plan and return the exit code. A ``StartError`` prints without a traceback.
+
+    ``idempotency_key`` is that of the plan's write, if :mod:`anchor.cli.quick` has sent it.
+    """
+    if isinstance(plan, actions.RunSubcommand):
+        plan = replace(plan, idempotency_key=idempotency_key)
     load_imports_if_long_running(plan)
     # These write colors, and escape what they show themselves.
     is_raw = isinstance(plan, actions.RunNode | actions.RunCluster | actions.RunDashboard)
@@ -57,7 +63,18 @@ def load_imports_if_long_running(plan: actions.Plan) -> None:
         deferred_imports.finish()
 
 
-def _report_errors(run: Callable[[], int], *, is_raw: bool) -> int:
+def finish_output(content: bytes) -> int:
+    """Write what :mod:`anchor.cli.quick` could not, and return the exit code."""
+
+    def write() -> int:
+        sys.stdout.buffer.write(content)
+        sys.stdout.buffer.flush()
+        return OK
+
+    return _report_errors(write)
+
+
+def _report_errors(run: Callable[[], int], *, is_raw: bool = False) -> int:
     try:
         if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # as ``process`` has set it
             signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -87,6 +87,11 @@ def with_consistency(client: Client, consistency: str) -> Client:
     return view
 
 
+def set_next_idempotency_key(client: Client, key: str) -> None:
+    """Make the next write a retry of the write with this key. An empty key has no effect."""
+    client._operations._writer.next_key = key
+
+
 def pool_of(operations: Operations[Any]) -> ConnectionPool:
     """Return the connections of a blocking or an asyncio client."""
     return operations._connections

@@ -1,4 +1,4 @@
-"""Names a key in a request.
+"""Names a key in a request. The client and the fast command line share it, so it imports nothing.
 
 A proxy may decode a path, merge its slashes and resolve its dot segments, so that the request
 reaches another key. No proxy does that to a query. Nodes serve the path form faster, so only the

@@ -70,9 +70,10 @@ SLOW_MODULES = {
 }  # fmt: skip
 # By the start of a line: how many modules of anchor it may load, and which slow ones.
 BUDGETS = {
-    ("get", "put", "del", "ls", "txn", "status"): (86, ""),
-    ("rollout", "services", "reencrypt"): (97, "hashlib"),
-    ("copy", "diff", "exec", "export", "revert", "undo"): (113, "hashlib"),
+    ("get app/k -", "put other v -", "get -", "txn", "status"): (89, ""),
+    ("get", "put", "del", "ls"): (15, ""),  # the fast path
+    ("rollout", "services"): (97, "hashlib"),
+    ("copy", "diff", "exec", "export", "reencrypt", "revert", "undo"): (113, "hashlib"),
     "lock ": (111, "email http.client subprocess"),
     "sync": (133, "email hashlib http.client inspect logging"),
     "import": (163, "anchor.fsm anchor.settings decimal hashlib"),  # with the node's parsers
@@ -81,9 +82,9 @@ BUDGETS = {
         285, "anchor.settings email hashlib http.client inspect logging subprocess tomllib uuid",
     ),  # It loads every subcommand.
     "secure": (84, "cryptography email hashlib inspect"),
-    "witness set": (91, "anchor.settings"),
-    ("--", "help"): (39, "anchor.settings"),
-    "": (91, ""),
+    "witness set": (93, "anchor.settings"),
+    ("--", "help"): (42, "anchor.settings"),
+    "": (93, ""),
 }  # fmt: skip
 WAITING_FLAGS = {"wait", "watch", "follow", "restart", "duration", "seconds"}
 

@@ -85,6 +85,8 @@ class RunSubcommand:
     """The ``recipients-file`` of a client's file, which does not itself request encryption."""
     notes: tuple[str, ...] = ()
     """How times without a zone were read."""
+    idempotency_key: str = field(default="", compare=False)
+    """The key with which the subcommand's write was sent already, with an unknown outcome."""
     has_default_endpoints: bool = field(default=False, compare=False)
     """Whether no flag, variable or file has selected a cluster."""
     is_installed_node: bool = False

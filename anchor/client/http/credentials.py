@@ -28,6 +28,7 @@ from anchor.client.http.endpoints import host_and_port
 from anchor.client.http.token_command import shared_command
 from anchor.client.http.token_file import TokenFile, check_token, describe_read_failure
 from anchor.conventions.files import check_for_openssl, read_bytes
+from anchor.conventions.tls import client_context
 from anchor.security import names
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.security.tokens import PLAINTEXT_PREFIX
@@ -126,15 +127,9 @@ class Credentials:
         for file in self._files:
             check_for_openssl(file)
         try:
-            context = ssl.create_default_context(cafile=self._ca_file or None)
+            context = client_context(self._ca_file)
         except (ssl.SSLError, OSError) as error:
             raise _credentials_error(self._ca_file, error, "is not a PEM certificate") from None
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF  # a truncated response would look complete
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes and curl do
-        # Python sets this flag, which rejects the CA of a plain `openssl req -x509`.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        context.set_alpn_protocols(["http/1.1"])
         certificate, key = self._cert_and_key
         if certificate:
             try:

@@ -68,9 +68,9 @@ def test_ls_prints_the_keys_of_all_pages() -> None:
         json_reply({"entries": [{**entry, "key": "ä"}], "next": "ä", "next_encoding": "utf-8"}),
         json_reply({"entries": [{**entry, "key": "b"}], "next": None, "next_encoding": None}),
     ]
-    with FakeNode(pages) as node:
+    with FakeNode([pages[0], *pages]) as node:  # the fast path leaves a second page to the client
         assert run("ls", "x/", "--endpoints", node.endpoint).stdout == "ä\nb\n".encode()
-    assert [seen.target for seen in node.seen] == [
+    assert [seen.target for seen in node.seen[1:]] == [
         "/kv?prefix=x%2F", "/kv?prefix=x%2F&after=%C3%A4",
     ]  # fmt: skip
 

@@ -36,6 +36,8 @@ LINES = (
     Line("put other v", etcdctl="put other v"),
     Line("del missing", etcdctl="del missing"),
     Line("ls app/", etcdctl="get --prefix --keys-only app/"),
+    Line("get app/k --no-decrypt"),  # A flag declines the fast path.
+    Line("put other v --message why", etcdctl="put other v"),
     Line("get --prefix app/", etcdctl="get --prefix app/"),
     Line("txn txn.json", etcdctl="txn"),
     Line("import app.env --prefix imported/"),

@@ -30,6 +30,7 @@ NODE, SUBCOMMAND, RELEASE = "node", "subcommand", "release"  # the kinds of serv
 # test_forking.py checks that anchor's modules are indifferent to that.
 MODULES = (
     "anchor.cli.parse",
+    "anchor.cli.quick",
     "anchor.cli.run",
     "anchor.cli.serve.run_node",
     "anchor.api.server.application",

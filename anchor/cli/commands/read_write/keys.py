@@ -258,7 +258,8 @@ def _write(client: Client, plan: RunSubcommand, value: bytes) -> str | None:
         except PreconditionFailed:
             return "the key has just been changed"
     else:
-        if is_guarded and _holds_secret(client, key):
+        is_checked = bool(plan.idempotency_key)  # by the fast path, which has sent the write
+        if is_guarded and not is_checked and _holds_secret(client, key):
             raise plain_text_error(plan, key)
         client.put(key, value, ttl=ttl, message=message)
     return None

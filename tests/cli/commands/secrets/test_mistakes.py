@@ -66,6 +66,7 @@ def test_a_missing_value_or_a_stray_newline_changes_nothing(shell, client, app, 
     ("script", "value"),
     [
         ("./anchor.pyz put $K ''", b""),
+        ("./anchor.pyz put $K '' -m 'without the fast path'", b""),
         ("./anchor.pyz put $K < empty", b""),
         ("echo pw | ./anchor.pyz put $K", b"pw\n"),
     ],

@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 
+from anchor.cli import quick
 from anchor.cli.commands.secrets import reencrypt
 from anchor.cli.planned_writes import writer
 from anchor.client import DecryptionError, Refused
@@ -249,6 +250,7 @@ def test_the_guard_does_not_take_an_outage_for_the_absence_of_secrets(
 
 @pytest.mark.parametrize("old", [b"", b"zebra", b"anchor-age-v1:x", ENCRYPTED_PREFIX[:-1] + b"y"])
 def test_a_value_that_only_resembles_a_secret_is_replaced(anchor, client, app, old):
+    assert quick.ENCRYPTED_PREFIX == ENCRYPTED_PREFIX
     revision = client.put(app, old).revision
     assert anchor("put", app, "new").code == 0
     assert (client.get(app), client.revision_at("now")) == (b"new", revision + 1)
