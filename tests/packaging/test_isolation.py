@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -25,7 +26,8 @@ def shadowing_modules(pyz: Path, tmp_path_factory: pytest.TempPathFactory) -> Pa
     inside = [Path(name).parts for name, _ in files_in(pyz)]
     bundled = {parts[1].partition(".")[0] for parts in inside if parts[0] == "site-packages"}
     assert {"anchor", "gevent", "google", "packaging"} <= bundled
-    for name in (*bundled, *STANDARD_MODULES):
+    # The host's Python itself needs a part of the standard library to start the file.
+    for name in (*(bundled - sys.stdlib_module_names), *STANDARD_MODULES):
         (directory / f"{name}.py").write_text(f"raise SystemExit('{name} of this machine')\n")
     # Python imports this module automatically at start-up.
     (directory / "sitecustomize.py").write_text("import sys\nsys.modules['falcon'] = None\n")
@@ -48,11 +50,18 @@ def polluted_interpreter(traps: Path, tmp_path_factory: pytest.TempPathFactory) 
 
 
 @pytest.mark.parametrize("started", ["by its interpreter", "directly"])
+@pytest.mark.parametrize("kind", ["plain", "standalone"])
 def test_nodes_and_their_children_see_only_the_file(
-    pyz: Path, python: Path, traps: Path, tmp_path: Path, started: str
+    kind: str,
+    started: str,
+    python: Path,
+    traps: Path,
+    tmp_path: Path,
+    request: pytest.FixtureRequest,
 ) -> None:
     """Modules in the working directory, installed packages and .pth files are all ignored."""
-    program = (python, pyz) if started == "by its interpreter" else (pyz,)
+    file = request.getfixturevalue(kind)
+    program = (python, file) if started == "by its interpreter" else (file,)
     serve(*program, directory=tmp_path, cwd=traps)
 
 

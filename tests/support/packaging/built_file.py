@@ -92,11 +92,10 @@ def build_once(factory: pytest.TempPathFactory, name: str, *options: str) -> Pat
 
 
 def unpack_once(factory: pytest.TempPathFactory, name: str, file: Path) -> Path:
-    """Return the cache that a first start leaves. A copy of it saves compiling every module."""
+    """Return a cache with all files unpacked."""
     cache = shared_directory(factory) / name / "cache"
     with locked(cache.parent):
         if not cache.exists():
-            # The bytecode names its sources, which must not outlast a copy that a test deletes.
             partial = cache.with_name("partial")
             run("env", f"SHIV_ROOT={partial}", PYTHON, file, "--version")
             partial.rename(cache)
