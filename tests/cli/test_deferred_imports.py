@@ -47,11 +47,11 @@ def stop(frame, event, _):
         report()
 sys.setprofile(stop)
 """
-NOTE_PLACEHOLDERS = """
+NOTE_MODULES = """
 finish = deferred_imports.finish
 def finish_and_note(unused):
     finish(unused)
-    more["left at first"] = [each.deferred_module for each in deferred_imports.placeholders()]
+    more["at first"] = [*sys.modules]
 deferred_imports.finish = finish_and_note
 """
 
@@ -168,12 +168,13 @@ def test_a_holder_that_waits_and_loses_its_lock_imports_nothing_late(name, varia
     with Client(variables["ANCHOR_ENDPOINTS"], **credentials) as client:
         with client.lock(name):
             arguments = [name, name, "--ttl=3s", "--", "sh", "-c", script]
-            holder = start(arguments, variables, directory, setup=NOTE_PLACEHOLDERS)
+            holder = start(arguments, variables, directory, setup=NOTE_MODULES)
             eventually("it waits", lambda: len(client.keys(name).entries) == 2)
         eventually("its command runs", (directory / f"{name}.ran").exists)
         client.delete_prefix(name)
         report = report_of(holder, exit_code=128 + signal.SIGTERM)
-    assert report["left"] == report["left at first"]
+    late = report["modules"] - report["at first"]
+    assert not {each for each in late if each.startswith(load(name).never_uses)}
 
 
 @pytest.mark.system
