@@ -73,7 +73,7 @@ class Decryptor:
         self, mirror: Mirror[K], stored: ConfigSnapshot[K]
     ) -> ConfigSnapshot[K]:
         """Return the merged keys with their plain texts. Raises DecryptionError."""
-        tree = await mirror.layers.merged(tree_of(stored), mirror.runtime)
+        tree = await mirror.layers.merged(tree_of(stored), mirror.runtime.pause)
         secrets = self._last[1].copy()
         for part in tree.changes_since(self._last[0]):
             for name, value in part.items():

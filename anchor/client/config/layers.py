@@ -13,7 +13,8 @@ from anchor.client.config.snapshot import EMPTY, TreeBuilder, key_like
 from anchor.client.http.arguments import to_bytes
 
 if TYPE_CHECKING:
-    from anchor.client.config.mirror import Runtime
+    from collections.abc import Awaitable, Callable
+
     from anchor.client.config.snapshot import Tree
 
 type Prefixes[K: (str, bytes)] = K | list[K] | tuple[K, ...]
@@ -45,7 +46,7 @@ class Layers[K: (str, bytes)]:
             found.setdefault(prefix, {})[name.removeprefix(self.tags[prefix])] = value
         return found
 
-    async def merged(self, stored: Tree, runtime: Runtime) -> Tree:
+    async def merged(self, stored: Tree, pause: Callable[[], Awaitable[None]]) -> Tree:
         """Return the merged tree. Only the names that differ from the last call's are looked at."""
         if self.is_single:
             return stored
@@ -57,6 +58,6 @@ class Layers[K: (str, bytes)]:
                     builder.put(name, record)
                 else:
                     builder.delete(name)
-            await runtime.pause()
+            await pause()
         self._last = stored, builder.tree
         return builder.tree
