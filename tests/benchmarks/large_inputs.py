@@ -5,7 +5,7 @@ only that size's data. A run with a tiny input gives the cost of starting. The r
 cost out, so that it hides nothing: linear growth gives about 10, and more than 15 fails. ``node``
 is the node's CPU time.
 
-A row with a peer is followed by the peer's figures. The last columns of that line divide the row's
+A row with a peer is followed by the peer's results. The last columns of that line divide the row's
 CPU time for the large input by the peer's: that of the command alone, and with the node's.
 """
 
