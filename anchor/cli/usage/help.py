@@ -44,7 +44,6 @@ Use it: any node accepts any request
 
 Subcommands (each has its own --help; --endpoints HOST:PORT,... names the nodes)
 {subcommands}
-
 {exit_codes}
 
 Manual ({program} help NAME reads a page or searches; 'help flags' has all flags)
