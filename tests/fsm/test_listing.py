@@ -37,6 +37,14 @@ def test_a_listed_key_has_its_metadata_but_no_value() -> None:
     ]
 
 
+def test_a_key_that_is_listed_with_its_value_equals_a_read_of_it() -> None:
+    store = store_of([b"a", b"b"])
+    machine = StateMachine(store)
+    machine.apply([command(2, put(b"b", b"new"))])
+    listed = list_keys(store, ListQuery(with_values=True))
+    assert [each.entry for each in listed] == [machine.get(b"a"), machine.get(b"b")]
+
+
 def test_a_listing_respects_prefix_and_start_key() -> None:
     """The start key need not exist or have the prefix."""
     store = store_of([b"a", b"a/1", b"a/2", b"a0", b"b"])

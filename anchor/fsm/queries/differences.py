@@ -66,10 +66,9 @@ def read_differences(source: HistorySource, query: DifferencesQuery) -> Page[Dif
     while True:
         positions, resume = _find_positions(source, selection, query._replace(position=resume))
         records = _records_of(source, selection, query, positions)
-        for _, stored_key in positions:
+        for (_, stored_key), (old, new) in zip(positions, records, strict=True):
             if len(differences) == query.limit or size_bytes >= windows.PAGE_BYTES:
                 return Page(differences, (0, stored_key))
-            old, new = next(records)
             is_selected = query.with_expiring or is_permanent(old) or is_permanent(new)
             if is_selected and _differ(old, new):
                 differences.append(Difference(stored_key[len(KEY_PREFIX) :], old, new))
