@@ -287,16 +287,20 @@ def _concurrently(function: Callable[[Path], None], paths: list[Path]) -> None:
     remaining = iter(paths)
 
     def work() -> None:
-        for path in remaining:
-            function(path)
-
-    with futures.ThreadPoolExecutor(SYNC_THREADS) as pool:
         try:
-            workers = [pool.submit(work) for _ in range(SYNC_THREADS)]
-            for worker in futures.as_completed(workers):
-                worker.result()
+            for path in remaining:
+                function(path)
         finally:
             deque(remaining, maxlen=0)  # leaves no path for the other workers
+
+    workers: list[futures.Future[None]] = []
+    with futures.ThreadPoolExecutor(SYNC_THREADS - 1) as pool:
+        with contextlib.suppress(RuntimeError):  # The limit on processes may allow fewer, or none.
+            while len(workers) < SYNC_THREADS - 1:
+                workers.append(pool.submit(work))
+        work()
+    for worker in workers:
+        worker.result()
 
 
 def _read(path: str, status: os.stat_result) -> File:

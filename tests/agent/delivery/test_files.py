@@ -5,6 +5,7 @@ import itertools
 import os
 import shutil
 import stat
+import sys
 import threading
 from types import SimpleNamespace
 
@@ -134,6 +135,27 @@ def test_the_syncs_of_many_files_overlap_and_all_are_durable(tmp_path, monkeypat
     assert (tree(tmp_path / "d"), recorder.unsynced(tmp_path / "d")) == (MANY_FILES, [])
 
 
+@pytest.fixture(params=[0, 2, sys.maxsize], ids=["no thread", "two threads", "no limit"])
+def limited_threads(request, monkeypatch):
+    """Let only so many threads start, as systemd's TasksMax or a container's limit does."""
+    numbers, start = itertools.count(), threading.Thread.start
+
+    def start_within_limit(thread):
+        if next(numbers) >= request.param:
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", start_within_limit)
+
+
+@pytest.mark.usefixtures("limited_threads")
+def test_many_files_are_written_with_any_number_of_threads(tmp_path, monkeypatch):
+    recorder = SyncRecorder(monkeypatch)
+    write_destination(tmp_path / "d", MANY_FILES)
+    assert (tree(tmp_path / "d"), recorder.unsynced(tmp_path / "d")) == (MANY_FILES, [])
+
+
+@pytest.mark.usefixtures("limited_threads")
 def test_a_full_disk_changes_none_of_many_files(tmp_path, monkeypatch):
     write_destination(tmp_path, old := dict.fromkeys(MANY_FILES, b"old"))
     numbers = itertools.count()
