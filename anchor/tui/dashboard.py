@@ -165,7 +165,7 @@ class Dashboard(ViewContext):
             case "?":
                 self.show("help")
             case "esc":
-                self.show("cluster")
+                self.show(self._previous_screen if self._screen == "help" else "cluster")
             case "p":
                 self._is_paused = not self._is_paused
                 self.model = replace(self.model, is_paused=self._is_paused)

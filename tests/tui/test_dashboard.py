@@ -69,6 +69,13 @@ def check_pause() -> None:
 
 
 def check_help() -> None:
+    """Esc leaves it for the screen from which it was opened."""
+    dashboard = FakeDashboard()
+    dashboard.press("f3")
+    before = dashboard.text()
+    for key in ("?", "?", "esc"):
+        dashboard.press(key)
+    assert dashboard.text() == before != FakeDashboard().text()
     assert "EVERYWHERE" in FakeDashboard().type("?").text()
 
 

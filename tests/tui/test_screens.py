@@ -142,16 +142,15 @@ def test_any_size_can_be_drawn(name: str) -> None:
         assert [len(row) for row in canvas.rows] == [width] * height
 
 
-def test_a_permission_error_is_shown_as_access_denied() -> None:
-    denied = Sample(
-        "a:1",
-        failing_since=1.0,
-        error="forbidden: the user u has no permission to",
-        cause=FailureCause.DENIED,
-    )
+@pytest.mark.parametrize(
+    ("cause", "advice"),
+    [(FailureCause.UNAUTHENTICATED, "--token-file"), (FailureCause.FORBIDDEN, "--state")],
+)
+def test_a_permission_error_is_shown_as_access_denied(cause, advice) -> None:
+    denied = Sample("a:1", failing_since=1.0, error="the node's message", cause=cause)
     model = ViewModel(clusters.NOW, clusters.CLOCK, build_cluster([denied], clusters.NOW))
     assert banner_lines(model)[0] == "Access denied"
-    assert "--token-file" in banner_lines(model)[1]
+    assert advice in banner_lines(model)[1]
 
 
 @pytest.mark.parametrize(("days", "shown"), [(2.0, "expires in 2 days"), (-0.1, "expired")])

@@ -53,6 +53,10 @@ def test_charts_show_small_values_and_leave_gaps_for_unknown_ones() -> None:
     [
         (b'{"a": [1]}', "JSON", ["{", '  "a": [', "    1", "  ]", "}"]),
         (b"{no json", "text", ["{no json"]),
+        pytest.param(
+            b"[" * 6000 + b"]" * 6000, "text", ["[" * 50] * 120 + ["]" * 50] * 120, id="deep"
+        ),
+        pytest.param(b"[" * 100 + b"]" * 100, "text", ["[" * 50] * 2 + ["]" * 50] * 2, id="nested"),
         (b"a\tb\nc", "text", ["a    b", "c"]),
         (b"\xffA", "hex", ["0000 ff 41                   .A"]),
         (b"", "text", [""]),

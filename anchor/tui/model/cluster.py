@@ -31,7 +31,8 @@ class FailureCause(enum.Enum):
     """Why a poll failed."""
 
     NOT_LISTENING = enum.auto()  # The host is up, and refuses the connection.
-    DENIED = enum.auto()
+    UNAUTHENTICATED = enum.auto()
+    FORBIDDEN = enum.auto()
     OTHER = enum.auto()
 
 

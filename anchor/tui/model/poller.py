@@ -145,8 +145,10 @@ class Poller:
 
 
 def _cause_of(error: ClientError) -> FailureCause:
-    if isinstance(error, Refused) and error.code in {"unauthenticated", "forbidden"}:
-        return FailureCause.DENIED
+    if isinstance(error, Refused) and error.code == "unauthenticated":
+        return FailureCause.UNAUTHENTICATED
+    if isinstance(error, Refused) and error.code == "forbidden":
+        return FailureCause.FORBIDDEN
     if isinstance(error, Unreachable) and error.errno == errno.ECONNREFUSED:
         return FailureCause.NOT_LISTENING
     return FailureCause.OTHER

@@ -32,7 +32,7 @@ class ViewContext:
         self.model = model
         self.is_read_only = is_read_only
         self.edit_request: EditRequest | None = None
-        self._screen = "cluster"
+        self._screen = self._previous_screen = "cluster"
         self._selected = ""
         self._notice = ("", Style.PLAIN)
         self._dialog: ConfirmDialog | None = None
@@ -51,7 +51,8 @@ class ViewContext:
 
     def show(self, name: str) -> None:
         """Switch to a view."""
-        self._screen = name
+        if name != self._screen:
+            self._previous_screen, self._screen = self._screen, name
 
     def notify(self, text: str, style: Style = Style.PLAIN) -> None:
         """Show a message in the status line until the next key press."""

@@ -29,6 +29,11 @@ HEALTH_STYLES = {
     Health.UNKNOWN: Style.BAD,
 }
 
+_DENIALS: dict[FailureCause | None, str] = {
+    FailureCause.UNAUTHENTICATED: "The nodes require a valid token; give one with --token-file",
+    FailureCause.FORBIDDEN: "Your user lacks the permission --state; ask an administrator for it",
+}
+
 
 def draw_banner(canvas: Canvas, model: ViewModel) -> None:
     """Draw a large numeral and three lines of text."""
@@ -75,12 +80,8 @@ def banner_lines(model: ViewModel) -> tuple[str, str, str]:
             return (*_describe_lost_quorum(cluster), reason)
         case Health.BOOTSTRAPPING:
             return "No cluster yet", "Nodes look for each other", "None of them has a vote"
-        case _ if any(sample.cause is FailureCause.DENIED for sample in cluster.unreachable):
-            return (
-                "Access denied",
-                "Permission to see the state is required; give a token with --token-file",
-                _describe_errors(cluster),
-            )
+        case _ if denials := [each.cause for each in cluster.unreachable if each.cause in _DENIALS]:
+            return "Access denied", _DENIALS[denials[0]], _describe_errors(cluster)
         case _:
             return (
                 "No node responds",

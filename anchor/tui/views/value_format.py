@@ -17,6 +17,7 @@ MAX_DISPLAY_BYTES = 64 << 10
 """Longer values are truncated for display."""
 
 _HEX_BYTES = 8  # per group
+_MAX_INDENTED_RATIO = 32  # of the indented text's length to that of the value
 
 
 def detect_format(value: bytes) -> str:
@@ -44,10 +45,16 @@ def format_value(value: bytes, display_format: str, width: int) -> list[str]:
 
 
 def _indent_json(text: str) -> str | None:
+    """Return None unless it is JSON. Deep nesting counts as none, because its size is quadratic."""
+    pieces, remaining = [], _MAX_INDENTED_RATIO * len(text)
     try:
-        return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
+        for piece in json.JSONEncoder(indent=2, ensure_ascii=False).iterencode(json.loads(text)):
+            if (remaining := remaining - len(piece)) < 0:
+                return None
+            pieces.append(piece)
     except ValueError, RecursionError:
         return None
+    return "".join(pieces)
 
 
 def _wrapped(line: str, width: int) -> Iterator[str]:

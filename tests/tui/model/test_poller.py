@@ -100,6 +100,8 @@ def test_a_failed_poll_has_its_cause(monkeypatch) -> None:
         bound.bind(("127.0.0.1", 0))
         assert cause_of_failure(f"127.0.0.1:{bound.getsockname()[1]}") is FailureCause.NOT_LISTENING
     with FakeNode(lambda _: problem(403, "forbidden")) as node:
-        assert cause_of_failure(node.endpoint) is FailureCause.DENIED
+        assert cause_of_failure(node.endpoint) is FailureCause.FORBIDDEN
+    with FakeNode(lambda _: problem(401, "unauthenticated")) as node:
+        assert cause_of_failure(node.endpoint) is FailureCause.UNAUTHENTICATED
     with FakeNode(lambda _: problem(404, "not_found")) as node:
         assert cause_of_failure(node.endpoint) is FailureCause.OTHER
