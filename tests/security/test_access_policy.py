@@ -15,6 +15,7 @@ from anchor.security.identities import CertificateUser
 from anchor.security.passwords import login_token
 from anchor.security.permissions import ALL_PERMISSIONS, NO_PERMISSIONS, Permissions, prefix_range
 from anchor.security.users import (
+    AUTH_ENABLED,
     LOGINS,
     NO_PASSWORD,
     USER,
@@ -72,6 +73,19 @@ def test_cached_callers_get_the_latest_permissions() -> None:
     assert (caller.permissions, caller.reads) == (NO_PERMISSIONS, ())
     records.put(USER + b"u", b"")
     assert access.caller(b"t").permissions is None
+
+
+def test_a_caller_loses_the_access_of_an_open_node_when_authentication_is_enabled_again() -> None:
+    """A watch keeps its caller, whose user has the same permissions before and after."""
+    records = records_with(b"t")
+    records.put(AUTH_ENABLED, b"1")
+    access = AccessPolicy(records, Policy(is_secure=False))
+    caller = access.caller(b"t")
+    own = Permissions((prefix_range(b"a"),))
+    for record, expected in (b"", ALL_PERMISSIONS), (b"2", own):
+        records.put(AUTH_ENABLED, record)
+        access.refresh(caller)
+        assert caller.permissions == expected
 
 
 def test_an_unset_caller_has_no_permissions_even_in_permissive_mode() -> None:

@@ -4,16 +4,24 @@ import json
 import subprocess
 import sys
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
 
 from anchor.agent.discovery import maintenance
+from anchor.agent.discovery.replaced import mark_replaced
 from anchor.client import ConfigTimeout, internal
 from anchor.client.discovery import handles, manager, plan
 from anchor.client.http.connections import Request
-from anchor.conventions.instance_states import StateRecord, parse_record, state_keys
+from anchor.conventions.instance_states import (
+    LOST,
+    StateRecord,
+    parse_record,
+    state_keys,
+    states_of,
+)
 from anchor.conventions.instances import format_time, new_instance
 from tests.support.cli.in_process import anchor, app, client, endpoint
 from tests.support.cli.processes import environment, run
@@ -161,6 +169,17 @@ def test_a_replaced_instance_is_no_problem_in_the_list(web, client):
     with client.register("web", "10.0.0.8:80", prefix=web.root):
         assert [state for state, _ in web.states()] == ["replaced", "healthy"]
         assert web.services("--all").err == ""
+
+
+def test_only_an_instance_that_was_read_as_lost_is_marked_as_replaced(web, client):
+    """The node is queried after the keys were read, and the instance may be replaced in between."""
+    root = web.root.encode()
+    with suppress(KeyError), web.register():
+        (healthy,) = states_of({web.key: client.get(web.key)}, root)
+        raise KeyError
+    with client.register("web", "10.0.0.8:80", prefix=web.root):
+        found = mark_replaced(client, root, "linearizable", [healthy, replace(healthy, state=LOST)])
+    assert [each.state for each in found] == ["healthy", "replaced"]
 
 
 def test_the_history_tells_since_when_an_instance_is_lost(web, client):

@@ -6,6 +6,7 @@ import pytest
 from gevent.event import Event
 
 from anchor.api.admin import key_searches, service_counts
+from anchor.api.kv.service_states import StateReader
 from anchor.conventions.instance_states import STATES
 from anchor.fsm import encode_delete, encode_put
 from anchor.security.access_policy import NO_CALLER, current_caller
@@ -64,6 +65,22 @@ def test_the_list_and_the_metrics_agree_on_replacements_and_verdicts(app):
     put(app, "web", "c:1", "healthy")
     assert verdicts()["web"] == "healthy"
     assert ("web", "replaced") in listed(app)
+
+
+def test_an_instance_that_starts_during_a_request_replaces_none_in_its_response(app, monkeypatch):
+    """The response would show a replaced instance without its replacement, and no outage."""
+    put(app, "web", "a:1", "healthy")
+    app.store.commit(encode_delete(b"services/web/a-1"))
+    recent_events = StateReader.recent_events
+
+    def start_first(reader, directories):
+        put(app, "web", "b:1", "healthy")
+        return recent_events(reader, directories)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(StateReader, "recent_events", start_first)
+        assert listed(app) == [("web", "lost")]
+    assert listed(app) == [("web", "healthy"), ("web", "replaced")]
 
 
 @pytest.mark.costly

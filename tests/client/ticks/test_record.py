@@ -50,3 +50,13 @@ def test_a_run_that_hangs_stops_counting_as_ok(hours, is_ok):
     assert (job.state, job.is_ok, job.problem) == ("running", is_ok, None)
     overlapping = replace(job.record, progress=progress._replace(running=(run, run)))
     assert not job_of(b"j", overlapping, 1, now_ms).is_ok
+
+
+def test_runs_that_were_killed_before_a_successful_one_do_not_stall_the_job():
+    """Their silence shows only minutes after that success."""
+    starts_ms = NOW_MS - 10 * MINUTE_MS, NOW_MS - 5 * MINUTE_MS
+    killed = tuple(Run("p", "a", each, NOW_MS - MINUTE_MS, is_loop=True) for each in starts_ms)
+    progress = Progress(Outcome("b", NOW_MS, NOW_MS, 0), killed, due_ms=NOW_MS + 60 * MINUTE_MS)
+    record = Record(NOW_MS, "q", "@hourly", ((0, NOW_MS),), progress)
+    job = job_of(b"j", record, 1, NOW_MS + 5 * MINUTE_MS)
+    assert (job.state, job.record.progress.misses) == ("ok", ())

@@ -127,6 +127,16 @@ def test_only_a_host_with_a_cache_skips_several_changes(client, prefix, tmp_path
     assert re.search(message, caplog.text)
 
 
+def test_a_start_on_several_prefixes_skips_only_the_newest_change_of_all(client, prefix):
+    common, own = f"{prefix}common/", f"{prefix}own/"
+    client.put(f"{common}password", "old")
+    client.put(f"{own}n", "1")
+    client.put(f"{common}password", "new")
+    client.put(f"{own}n", "bad")
+    with client.config([common, own], validate=validate) as config:
+        assert config == {"n": b"1", "password": b"new"}
+
+
 def test_a_stricter_validation_never_goes_behind_the_cache(client, prefix, tmp_path):
     client.put(f"{prefix}n", "1")
     client.put(f"{prefix}n", "auto")

@@ -62,6 +62,14 @@ def test_a_loss_is_only_logged_if_the_program_knows_or_has_left_the_block(cluste
     assert len(losses(caplog)) == 4
 
 
+def test_a_loss_that_was_only_logged_still_raises_at_the_end_of_the_block(cluster, caplog):
+    with Client(endpoints(cluster)) as client:
+        with pytest.raises(LockLost), client.lock("logged", ttl=3):  # noqa: PT012 - its end raises
+            client.delete_prefix("logged/")
+            eventually("the loss is logged", lambda: losses(caplog))
+        assert len(losses(caplog)) == 1
+
+
 def test_a_noticed_loss_does_not_excuse_the_next_one(cluster):
     with Client(endpoints(cluster)) as client:
         lock = client.lock("twice", ttl=3)

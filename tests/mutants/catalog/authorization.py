@@ -238,4 +238,27 @@ AUTHORIZATION = (
             "assert ",
         ),
     ),
+    Mutant(
+        "renewals-checked-by-the-newest",
+        "a renewal with outdated permissions passes in the batch of a later one",
+        "node/requests/renewals.py",
+        "min(each.access_version for",
+        "max(each.access_version for",
+        Tested(
+            "tests/node/requests/test_renewals.py"
+            "::test_a_later_renewal_does_not_carry_one_past_a_change_of_permissions",
+            "old permissions are accepted",
+        ),
+    ),
+    Mutant(
+        "open-access-outlasts-auth-enable",
+        "a watch keeps full access after authentication is disabled and enabled again",
+        "security/access_policy.py",
+        "self.permissions, self.grants = permissions, None",
+        "self.permissions = permissions",
+        Tested(
+            "tests/security/test_access_policy.py"
+            "::test_a_caller_loses_the_access_of_an_open_node_when_authentication_is_enabled_again"
+        ),
+    ),
 )

@@ -88,4 +88,16 @@ LOCKS = (
             "tests/client/core/test_lock_protocol.py::test_failed_renewal_of_a_released_lock_does_not_affect_the_next_acquisition"
         ),
     ),
+    Mutant(
+        "logged-loss-counts-as-noticed",
+        "a block ends normally after a loss of which only the log knows",
+        "client/core/held.py",
+        "if self._on_lost is not None:",
+        "if True:",
+        Tested(
+            "tests/cluster/clients/test_lost_locks.py"
+            "::test_a_loss_that_was_only_logged_still_raises_at_the_end_of_the_block",
+            "DID NOT RAISE",
+        ),
+    ),
 )

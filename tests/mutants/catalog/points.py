@@ -26,4 +26,15 @@ POINTS = (
             "tests/cluster/clients/test_history.py::test_log_has_times_authors_messages_and_values"
         ),
     ),
+    Mutant(
+        "fallback-skips-a-good-change",
+        "a start on bad keys also discards the last change of another prefix",
+        "client/config/fallback.py",
+        "return max(changes, key",
+        "return min(changes, key",
+        Tested(
+            "tests/cluster/clients/test_config_fallback.py"
+            "::test_a_start_on_several_prefixes_skips_only_the_newest_change_of_all"
+        ),
+    ),
 )

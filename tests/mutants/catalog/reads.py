@@ -134,4 +134,26 @@ READS = (
             "a truncated search is not reported",
         ),
     ),
+    Mutant(
+        "replacement-from-a-later-revision",
+        "the states of a service mix two revisions, and hide an outage",
+        "api/kv/service_states.py",
+        " or each.revision > self.revision",
+        "",
+        Tested(
+            "tests/api/kv/test_service_states.py"
+            "::test_an_instance_that_starts_during_a_request_replaces_none_in_its_response"
+        ),
+    ),
+    Mutant(
+        "healthy-instance-marked-as-replaced",
+        "a tool shows an instance as replaced that was healthy at the revision of its list",
+        "agent/discovery/replaced.py",
+        "if each.state == LOST and states.get",
+        "if states.get",
+        Tested(
+            "tests/agent/discovery/test_states.py"
+            "::test_only_an_instance_that_was_read_as_lost_is_marked_as_replaced"
+        ),
+    ),
 )

@@ -56,4 +56,15 @@ TICKS = (
         "txn([], [put]",
         Tested(f"{_STORIES}[check_no_time_runs_twice]"),
     ),
+    Mutant(
+        "old-miss-outlasts-a-success",
+        "runs that were killed before a successful one stall the job",
+        "conventions/jobs.py",
+        "if self.last and miss.start_ms <= self.last.start_ms:",
+        "if False:",
+        Tested(
+            "tests/client/ticks/test_record.py"
+            "::test_runs_that_were_killed_before_a_successful_one_do_not_stall_the_job"
+        ),
+    ),
 )

@@ -34,4 +34,15 @@ TLS = (
             "DID NOT RAISE",
         ),
     ),
+    Mutant(
+        "renewed-key-owned-by-root",
+        "the node's user cannot read a key that root has renewed",
+        "security/private_files.py",
+        "os.fchown(file.fileno(), previous.st_uid, previous.st_gid)",
+        "pass",
+        Tested(
+            "tests/security/test_private_files.py"
+            "::test_the_node_owns_its_files_during_and_after_a_renewal_by_root"
+        ),
+    ),
 )

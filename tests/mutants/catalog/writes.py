@@ -127,4 +127,27 @@ WRITES = (
             "::test_periodic_renewals_of_all_members_share_a_round"
         ),
     ),
+    Mutant(
+        "renewal-confirmed-in-a-later-term",
+        "a leader that is elected again confirms a renewal that another leader has overwritten",
+        "node/requests/renewals.py",
+        " or raft.term != self._term:",
+        ":",
+        Tested(
+            "tests/node/requests/test_renewals.py"
+            "::test_a_leader_that_is_elected_again_does_not_confirm_a_renewal_that_was_overwritten",
+            "an overwritten renewal is confirmed",
+        ),
+    ),
+    Mutant(
+        "only-first-group-checked-for-secrets",
+        "a large import replaces a secret with plain text",
+        "cli/remote/secrets.py",
+        "raise plain_text_error(plan, found[0])\n",
+        "raise plain_text_error(plan, found[0])\n        return\n",
+        Tested(
+            "tests/cli/remote/test_secrets.py"
+            "::test_an_import_stops_at_a_secret_after_many_new_keys[a checked group]"
+        ),
+    ),
 )
