@@ -1,4 +1,4 @@
-"""The layout of ``tests``: a module's tests are at its path, and shared code is in ``support``."""
+"""The layout of ``tests``: directories mirror the product, and shared code is in ``support``."""
 
 import graphlib
 import re
