@@ -17,11 +17,24 @@ if TYPE_CHECKING:
 
     from anchor.agent.delivery.source import Input
 
+type _Instances = list[dict[str, Any]]
+type _Render = Callable[[ServiceMap], str]
+
 _FAILURES_BEFORE_TRIALS = 10
 
 
-class Services(Mapping[str, list[dict[str, Any]]]):
-    """Maps each name to its instances, and an unknown name to none.
+class ServiceMap(Mapping[str, _Instances]):
+    """Maps each name to its instances, and an unknown name to none."""
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __repr__(self) -> str:
+        return repr(dict(self))
+
+
+class Services(ServiceMap):
+    """The services that the keys describe.
 
     It parses only the services that are looked up, so that the other keys can be configuration.
     An instance lacks ``since``, so that registering it again cannot change the output.
@@ -31,11 +44,10 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         self.skipped: dict[bytes, str] = {}  # why each key that was looked at is no instance
         self.uncovered: set[str] = set()  # the names looked up that no prefix can have
         self._input = keys
-        self._parsed: dict[str, list[dict[str, Any]]] = {}
-        self._trial: dict[str, list[dict[str, Any]]] = {}  # one service with one instance
+        self._parsed: dict[str, _Instances] = {}
 
-    def without_faulty(self, render: Callable[[], str]) -> str:
-        """Render, and leave out the instances whose metadata makes that fail.
+    def without_faulty(self, render: _Render) -> str:
+        """Render these services, and leave out the instances whose metadata makes that fail.
 
         Each failure reveals only one instance. So that many of them do not take quadratic time,
         a name that keeps failing in a service is tried on each of its instances alone. Other
@@ -44,7 +56,7 @@ class Services(Mapping[str, list[dict[str, Any]]]):
         failures: Counter[tuple[str, str]] = Counter()
         while True:
             try:
-                return render()
+                return render(self)
             except MetadataError as error:
                 if not self._skip(error):
                     raise
@@ -57,16 +69,14 @@ class Services(Mapping[str, list[dict[str, Any]]]):
                 found[:] = (each for each in found if each["meta"].key not in self.skipped)
 
     def _try_alone(
-        self, render: Callable[[], str], service: str, instance: dict[str, Any], name: str
+        self, render: _Render, service: str, instance: dict[str, Any], name: str
     ) -> None:
-        self._trial = {service: [instance, instance]}  # Sorting compares only if there are two.
         with suppress(Exception):  # The template may need more instances.
             try:
-                render()
+                render(_Trial(self, service, instance))
             except MetadataError as error:
                 if (error.key, error.name) == (instance["meta"].key, name):
                     self._skip(error)
-        self._trial = {}
 
     def _skip(self, error: MetadataError) -> bool:
         """Leave an instance out, unless none has that metadata: the template may misspell it."""
@@ -96,7 +106,7 @@ class Services(Mapping[str, list[dict[str, Any]]]):
                 values[_service_of(prefix + name)][prefix + name] = value, prefix
         return values
 
-    def __getitem__(self, name: object) -> list[dict[str, Any]]:
+    def __getitem__(self, name: object) -> _Instances:
         name = str(name)
         covering = (self._covers(prefix, name) for prefix in self._input.prefixes)
         if name not in self._values and not any(covering):
@@ -119,7 +129,7 @@ class Services(Mapping[str, list[dict[str, Any]]]):
                 return True
         return not keys and not prefix.startswith(instances.PREFIX.encode())
 
-    def _instances_of(self, name: str) -> list[dict[str, Any]]:
+    def _instances_of(self, name: str) -> _Instances:
         if name not in self._parsed:
             found = []
             for key, (value, prefix) in sorted(self._values.get(name, {}).items()):
@@ -132,19 +142,34 @@ class Services(Mapping[str, list[dict[str, Any]]]):
                     meta |= {n: Origin(key, n).mark(text) for n, text in instance.meta.items()}
                     found.append(instance.fields() | {"meta": meta})
             self._parsed[name] = found
-        return self._trial.get(name, self._parsed[name][:1]) if self._trial else self._parsed[name]
+        return self._parsed[name]
 
     def __contains__(self, name: object) -> bool:
         return bool(self._instances_of(str(name)))
 
     def __iter__(self) -> Iterator[str]:
-        return iter([name for name in sorted(self._trial or self._values) if self[name]])
+        return iter([name for name in sorted(self._values) if self[name]])
 
-    def __len__(self) -> int:
-        return sum(1 for _ in self)
 
-    def __repr__(self) -> str:
-        return repr(dict(self))
+class _Trial(ServiceMap):
+    """The services for a quick rendering that tests one instance.
+
+    It lists only that instance's service. A lookup of another service finds its first instance.
+    """
+
+    def __init__(self, services: Services, service: str, instance: dict[str, Any]) -> None:
+        self._services, self._service, self._instance = services, service, instance
+
+    def __getitem__(self, name: object) -> _Instances:
+        if str(name) == self._service:
+            return [self._instance, self._instance]  # Sorting compares only if there are two.
+        return self._services[name][:1]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._services
+
+    def __iter__(self) -> Iterator[str]:
+        return iter([self._service])
 
 
 def _service_of(key: bytes) -> str:

@@ -41,7 +41,7 @@ from anchor.agent.delivery.templates.metadata import (
     method_of,
     unguarded,
 )
-from anchor.agent.delivery.templates.services import Services
+from anchor.agent.delivery.templates.services import ServiceMap, Services
 from anchor.conventions.files import read_text
 from anchor.conventions.rollouts import digest_of
 from anchor.conventions.text import printable
@@ -145,8 +145,9 @@ class Template:
         try:
             code = environment.compile(source, self.path.name, str(self.path))
             template = jinja2.Template.from_code(environment, code, environment.make_globals(None))
-            render = partial(template.render, keys=keys, services=services, instances=services)
-            return services.without_faulty(render).encode()
+            return services.without_faulty(
+                lambda shown: template.render(keys=keys, services=shown, instances=shown)
+            ).encode()
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
             raise DeliveryError(describe(error, self.path, literals)) from None
 
@@ -219,7 +220,7 @@ class _Context(runtime.Context):
     def resolve_or_missing(self, key: str) -> Any:
         """Build ``instances`` only if the template mentions it, because that parses all keys."""
         value = super().resolve_or_missing(key)
-        if key == "instances" and isinstance(value, Services):
+        if key == "instances" and isinstance(value, ServiceMap):
             return [instance for service in value.values() for instance in service]
         return value
 
@@ -295,7 +296,7 @@ class _Environment(jinja2.Environment):
             found = super().getitem(obj, argument)
             if not isinstance(found, jinja2.Undefined):
                 return found
-        elif isinstance(obj, Services) or argument in obj:
+        elif isinstance(obj, ServiceMap) or argument in obj:
             return obj[argument]
         if isinstance(obj, Metadata):
             name = self._literals.shown(argument)
