@@ -73,8 +73,7 @@ class SpaceReclaimer:
         self._clock = clock
         self._check_at = self._paused_until = self._merge_at = clock()
         self._removed_bytes = 0  # from the history, as of the last check
-        self._dead_since: float | None = None
-        self._has_settled = True
+        self._dead_since: float | None = None  # since when the dead data is worth a pass
         self._pinned_since: tuple[object, float] | None = None  # with the newest snapshot then
 
     def is_due(self) -> bool:
@@ -88,8 +87,7 @@ class SpaceReclaimer:
         """Reclaim the space that is worth it now. Blocks this greenlet, possibly for minutes."""
         try:
             with suppress(DiskFullError):  # A later check tries again.
-                if self._needs_pass():
-                    self._run_pass()
+                self._run_pass_if_needed()
                 if self._clock() >= self._merge_at:
                     self._run_merge()
                 if self._snapshots_pin_space():
@@ -124,37 +122,47 @@ class SpaceReclaimer:
                 return
             gevent.sleep(_POLL_SECONDS)
 
-    def _needs_pass(self) -> bool:
-        state = self._directory.state
-        before, (self._removed_bytes, _) = self._removed_bytes, self._machine.trimmed_history()
+    def _run_pass_if_needed(self) -> None:
+        removed_bytes, _ = self._machine.trimmed_history()
+        new_bytes, self._removed_bytes = removed_bytes - self._removed_bytes, removed_bytes
         # The records of a large session count as removed before they are purged.
         is_purging = bool(self._machine.revocations)
-        self._has_settled = self._removed_bytes - before < MIN_GAIN_BYTES // 16 and not is_purging
-        if self._has_settled and self._has_much_garbage():
-            return self._clock() >= self._paused_until
-        if self._removed_bytes == before and self._dead_since is None:
-            return False
+        has_settled = new_bytes < MIN_GAIN_BYTES // 16 and not is_purging
+        if has_settled and self._has_much_garbage():
+            self._run_pass(WHEN_SETTLED)
+            return
+        if not new_bytes and self._dead_since is None:
+            return  # An idle node need not read the count from its disk.
+        if not self._has_much_dead_data():
+            self._dead_since = None
+            return
+        if self._dead_since is None:
+            self._dead_since = self._clock()
+        if has_settled:
+            self._run_pass(WHEN_SETTLED)
+        elif self._clock() >= self._dead_since + MAX_WAIT_SECONDS:
+            self._run_pass(WHILE_BUSY)
+
+    def _has_much_dead_data(self) -> bool:
+        """Return whether enough has been removed from the history since the last pass."""
+        state = self._directory.state
         min_bytes = max(
             MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes() / state.compression_ratio()
         )
-        if self._removed_bytes - in_thread(partial(_read_count, state.path)) < min_bytes:
-            self._dead_since = None
-            return False
-        now = self._clock()
-        if self._dead_since is None:
-            self._dead_since = now
-        return now >= self._paused_until and (
-            self._has_settled or now >= self._dead_since + MAX_WAIT_SECONDS
-        )
+        return self._removed_bytes - in_thread(partial(_read_count, state.path)) >= min_bytes
 
     def _has_much_garbage(self) -> bool:
+        """Return whether the dead parts of the blob files are worth a pass."""
         state = self._directory.state
         return state.garbage_bytes() > max(MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes())
 
-    def _run_pass(self) -> None:
+    def _run_pass(self, policy: GarbagePolicy) -> None:
+        """Run a pass, unless the pause after the previous one still lasts."""
         started_at, state = self._clock(), self._directory.state
+        if started_at < self._paused_until:
+            return
         try:
-            if self._compactor.compact_state(WHEN_SETTLED if self._has_settled else WHILE_BUSY):
+            if self._compactor.compact_state(policy):
                 self._finish_pass(state.path, self._removed_bytes)
         finally:
             self._paused_until = self._clock() + pause_seconds(self._clock() - started_at)
