@@ -12,10 +12,24 @@ lead from a deleted key to its history.
 The end of a large session has a record of its own, which names the session and lists no changes
 (:mod:`anchor.fsm.mvcc.revocations`).
 
-Since protocol 5, both kinds end with their time and authors (:class:`Stamps`).
+The first byte of a record is its format, which says what follows the header::
 
-A record lists the bodies that it refers to, so that trimming need not decode its changes. They are
-stored as their names, the sizes of those (4 bytes each), and a ``_REFERENCES_FOOTER``.
+    1   header | changes
+    2   header | session ID
+    3   header | changes                 | trailer      since protocol 5
+    4   header | session ID              | trailer      since protocol 5
+    5   header | changes    | references                since protocol 7
+    6   header | changes    | references | trailer      since protocol 7
+
+    header       format | clock_ms | bytes_before | first revision | number of changes
+    changes      key sizes | previous sizes | revision offsets | keys | previous records
+    references   names of the bodies | their sizes | _REFERENCES_FOOTER
+    trailer      authors | positions of the idle commands | _FOOTER
+
+The changes are read from the front. The trailer and the references are read from the back, because
+their footers give their sizes.
+
+The references list the bodies of a record's stubs, so that trimming need not decode its changes.
 
 A record's trailer has the time and the authors of its changes. It consists of the batch's authors
 as they were in the log (:mod:`anchor.fsm.attribution`), the positions of the commands that changed
@@ -59,11 +73,12 @@ _HEADER = struct.Struct(">BQQQI")  # format, the fields of HistoryHeader, change
 _HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # the header and the three numbers of a single change
 _REVISION = struct.Struct(">Q")
 _TOMBSTONE_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
-_FORMAT_OF_REVOCATION = 2  # the header is followed by a session ID
-_STAMPED, _STAMPED_REVOCATION = 3, 4  # like formats 1 and 2, with a trailer
-_REFERRING, _STAMPED_REFERRING = 5, 6  # like formats 1 and 3, with references before any trailer
+_PLAIN, _REVOCATION = FORMAT, 2  # the formats, as in the diagram above
+_STAMPED, _STAMPED_REVOCATION = 3, 4
+_REFERRING, _STAMPED_REFERRING = 5, 6
+_FORMATS = frozenset(range(_PLAIN, _STAMPED_REFERRING + 1))
+_WITH_SESSION = _REVOCATION, _STAMPED_REVOCATION
 _WITH_TRAILER = _STAMPED, _STAMPED_REVOCATION, _STAMPED_REFERRING
-_REVOCATIONS = _FORMAT_OF_REVOCATION, _STAMPED_REVOCATION
 _IS_LITTLE_ENDIAN = struct.pack("=H", 1)[0] == 1
 _LOWEST_BIT = bytes(number % 2 for number in range(256))
 _NUMBERS_PER_CHANGE = 3  # 4-byte numbers per change: see ``encode_changes``
@@ -144,7 +159,7 @@ def encode_changes(
     if there was none; and twice each revision's offset from the first, plus 1 for a deletion. The
     keys and the previous records follow. ``HistoryHeader`` explains the first two arguments.
     """
-    number = _STAMPED if trailer else FORMAT
+    number = _STAMPED if trailer else _PLAIN
     if has_stubs:
         number = _STAMPED_REFERRING if trailer else _REFERRING
         events, references = _encode_stubs(events)
@@ -169,20 +184,20 @@ def encode_changes(
 
 def encode_no_changes(clock_ms: int, bytes_before: int, revision: int) -> bytes:
     """Encode an empty record, which shows that a watch from ``revision`` misses nothing."""
-    return _HEADER.pack(FORMAT, clock_ms, bytes_before, revision, 0)
+    return _HEADER.pack(_PLAIN, clock_ms, bytes_before, revision, 0)
 
 
 def encode_revocation(
     clock_ms: int, bytes_before: int, revision: int, session: bytes, trailer: bytes = b""
 ) -> bytes:
     """Encode the record of a revision that deleted all keys of a large session."""
-    number = _STAMPED_REVOCATION if trailer else _FORMAT_OF_REVOCATION
+    number = _STAMPED_REVOCATION if trailer else _REVOCATION
     return _HEADER.pack(number, clock_ms, bytes_before, revision, 0) + session + trailer
 
 
 def revoked_session(record: bytes) -> bytes:
     """Return the session ID in the output of ``encode_revocation``; ``b""`` for other records."""
-    is_revocation = record and record[0] in _REVOCATIONS
+    is_revocation = record and record[0] in _WITH_SESSION
     return record[_HEADER.size : _HEADER.size + SESSION_ID_BYTES] if is_revocation else b""
 
 
@@ -226,7 +241,7 @@ def iterate_changes(record: bytes, *, with_previous: bool) -> Iterator[StoredCha
     _, keys_at, key_sizes, previous_sizes, _ = layout = decode_layout(record)
     end = keys_at + sum(key_sizes) + sum(previous_sizes) - len(key_sizes) + previous_sizes.count(0)
     references_at, _, _ = _locate_references(record)
-    if end + (SESSION_ID_BYTES if record[0] in _REVOCATIONS else 0) != references_at:
+    if end + (SESSION_ID_BYTES if record[0] in _WITH_SESSION else 0) != references_at:
         raise MalformedStateError(f"a record of {len(key_sizes)} changes has {len(record)} bytes")
     return _changes_of(record, layout, with_previous=with_previous)
 
@@ -257,7 +272,7 @@ def single_change(record: bytes) -> tuple[bytes, int] | None:
     if len(record) < keys_at:
         return None
     number, _, _, _, count, key_bytes, previous_bytes, offset = _HEADER_OF_ONE.unpack_from(record)
-    if count != 1 or not FORMAT <= number <= _STAMPED_REFERRING:
+    if count != 1 or number not in _FORMATS:
         return None
     return record[keys_at : keys_at + key_bytes], offset % 2 - (not previous_bytes)
 
@@ -295,7 +310,7 @@ def decode_layout(record: bytes) -> _Layout:
 
 
 def _read_header(record: bytes) -> tuple[int, int, int, int]:
-    if len(record) < _HEADER.size or not FORMAT <= record[0] <= _STAMPED_REFERRING:
+    if len(record) < _HEADER.size or record[0] not in _FORMATS:
         raise MalformedStateError(f"invalid history record of format {record[:1].hex()}")
     _, clock_ms, bytes_before, first, count = _HEADER.unpack_from(record)
     return clock_ms, bytes_before, first, count
@@ -322,10 +337,14 @@ def _encode_stubs(events: Sequence[Change]) -> tuple[list[Change], bytes]:
     return encoded, b"".join((*names, sizes, _REFERENCES_FOOTER.pack(saved_bytes, len(names))))
 
 
+def _has_references(record: bytes) -> bool:
+    return record[0] >= _REFERRING
+
+
 def _locate_references(record: bytes) -> tuple[int, Sequence[int], int]:
     """Return the offset of the references, the sizes of the names, and the bytes saved."""
     end = _end_of_changes(record)
-    if record[0] < _REFERRING:
+    if not _has_references(record):
         return end, (), 0
     end -= _REFERENCES_FOOTER.size
     try:
@@ -338,7 +357,7 @@ def _locate_references(record: bytes) -> tuple[int, Sequence[int], int]:
 
 def referenced_bodies(record: bytes) -> list[bytes]:
     """Return the names of the bodies that a history record refers to."""
-    if record[0] < _REFERRING:
+    if not _has_references(record):
         return []
     start, sizes, _ = _locate_references(record)
     return [record[begin:end] for begin, end in pairwise(accumulate(sizes, initial=start))]
@@ -346,7 +365,7 @@ def referenced_bodies(record: bytes) -> list[bytes]:
 
 def whole_bytes(record: bytes) -> int:
     """Return the size that a history record would have without stubs, as on every member."""
-    if record[0] < _REFERRING:
+    if not _has_references(record):
         return len(record)
     start, _, saved_bytes = _locate_references(record)
     return start + saved_bytes + len(record) - _end_of_changes(record)
