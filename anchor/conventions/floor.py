@@ -9,6 +9,18 @@ instance replaces it, or when the service has done without it for ``SETTLE_SECON
 below the floor. Both follow from the history of the keys, and neither from a reader's clock or
 memory. So all readers agree, also after a restart.
 
+For example, with a share of 50%, a service has the instances a, b, c and d. Times are in seconds.
+
+======  ==========  ===========  ==========  ====================================================
+Time    Event       Healthy      Leavers     Listed
+======  ==========  ===========  ==========  ====================================================
+0       a is lost   b, c, d      a           b, c, d
+10      b is lost   c, d         a, b        c, d, which are 50% of 4
+20      c is lost   d            a, b, c     d, and c as the most recent leaver
+30      e starts    d, e         b, c        d, e; the new instance has replaced a
+1000    d is lost   e            d           e; b and c have settled, so the size is 2
+======  ==========  ===========  ==========  ====================================================
+
 A leaver does not count either once another service is known to hold its address (``is_taken``).
 
 Two services with one address are either one process under two names, or one has succeeded the
@@ -17,6 +29,19 @@ missing fallback costs capacity, but a wrong one gives clients another service's
 A failing leaver keeps its address if the other service registered together with it, or at least
 ``DETECTION_SECONDS`` before its check failed. If both services are lost, the leaver keeps the
 address unless the other was clearly there last.
+
+For example, ``web`` registers an address at time 0 and becomes a leaver at 300. ``api`` has the
+same address.
+
+===========  ====================  =================================  ========================
+``web`` is   ``api``               Reading                            Window
+===========  ====================  =================================  ========================
+failing      registered at 1       kept: they started together        ``STARTUP_SECONDS``
+failing      registered at 100     kept: ``web`` went on passing      ``DETECTION_SECONDS``
+failing      registered at 280     taken: ``web`` may have been dead  ``DETECTION_SECONDS``
+lost         was lost at 330       kept: they may have died together  ``DETECTION_SECONDS``
+lost         was lost at 400       taken: ``api`` was there last      ``DETECTION_SECONDS``
+===========  ====================  =================================  ========================
 """
 
 from __future__ import annotations
@@ -33,7 +58,7 @@ if TYPE_CHECKING:
 
     from anchor.conventions.instance_states import InstanceState
 
-SETTLE_SECONDS = 600
+SETTLE_SECONDS = 600  # after which a service that does without a leaver counts as smaller
 DETECTION_SECONDS = 60  # how long a key may outlive its server, until a check fails or it expires
 STARTUP_SECONDS = 2  # between the registrations of one process under two names
 
