@@ -1,6 +1,7 @@
 """Queries of random histories agree with the changes that a watch saw as they were made."""
 
 import random
+from contextlib import nullcontext
 
 import pytest
 
@@ -118,30 +119,44 @@ def check_queries(rng, history, model):
     assert [(each.key, *map(entry_of, each[1:])) for each in found] == model.diff(query), query
 
 
+def shrink_limits(rng, monkeypatch, *, splits_records):
+    """Let a history of 70 entries reach the limits that only a large one would reach otherwise."""
+    # The two searches take turns after each step, or after a few.
+    monkeypatch.setattr(source, "TURN_COST", rng.choice((1, 30)))
+    # Records and changes that a search has read are evicted, and must be read again.
+    monkeypatch.setattr(source, "MAX_CACHED_RECORDS", 2)
+    monkeypatch.setattr(source, "MAX_KEPT_CHANGES_BYTES", 2000)
+    # An entry takes several records, and decoding a record takes several steps.
+    monkeypatch.setattr("anchor.fsm.apply.history.RECORD_CHANGES", 1 if splits_records else 250)
+    monkeypatch.setattr(source, "STEP_CHANGES", 3 if splits_records else 12)
+    # A result needs several searches, and a page may end at its size instead of its limit.
+    monkeypatch.setattr(window, "WINDOW_BYTES", rng.choice((500, 5000)))
+    monkeypatch.setattr(window, "PAGE_BYTES", rng.choice((200, 1 << 20)))
+
+
 @pytest.mark.parametrize("search", ["scan", "chains", "both"])
 @pytest.mark.parametrize("seed", range(scaled(2)))
 def test_queries_agree_with_the_model(seed, search, separates, monkeypatch):
+    """A query races a scan of the history against the keys' chains of changes.
+
+    The faster search would hide a fault of the other one, so each also runs alone.
+    """
     rng = random.Random(FIRST_SEED + seed)
+    has_large_changes, fills_disk = seed % 2 == 1, seed % 3 == 0
     if search != "both":
         monkeypatch.setattr(HistorySource, "race", run_one(search == "chains"))
-    monkeypatch.setattr(source, "TURN_COST", rng.choice((1, 30)))
-    monkeypatch.setattr(source, "MAX_CACHED_RECORDS", 2)
-    monkeypatch.setattr(source, "STEP_CHANGES", 3 if seed % 2 else 12)
-    monkeypatch.setattr("anchor.fsm.apply.history.RECORD_CHANGES", 1 if seed % 2 else 250)
-    monkeypatch.setattr(source, "MAX_KEPT_CHANGES_BYTES", 2000)
-    monkeypatch.setattr(window, "WINDOW_BYTES", rng.choice((500, 5000)))
-    monkeypatch.setattr(window, "PAGE_BYTES", rng.choice((200, 1 << 20)))
+    shrink_limits(rng, monkeypatch, splits_records=has_large_changes)
     history, model = History(separates=separates), Model()
     history.has_times = False
     history.apply(Compact())
     for step in range(70):
-        history.has_times = step > 10
+        history.has_times = step > 10  # The oldest records have no trailer.
         history.clock_ms += rng.choice((0, 0, 700))
         commands = [random_command(rng, history.machine.revision) for _ in range(rng.randint(1, 4))]
         authors = [rng.choice(("ann", "bob")) for _ in commands]
-        with purging_all_sessions() if seed % 2 else pytest.MonkeyPatch.context():
+        with purging_all_sessions() if has_large_changes else nullcontext():
             before = history.machine.revision
-            if step == 60 and seed % 3 == 0:  # The disk is full.
+            if step == 60 and fills_disk:
                 if history.apply(Write(b"a", b"full"), suffix=no_history_suffix()) > before:
                     model.forget(history)
             else:
