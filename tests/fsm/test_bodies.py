@@ -30,6 +30,7 @@ from tests.support.fsm.random_log import Original
 from tests.support.fsm.revocations import LEASE, entry, purge_all
 from tests.support.fsm.separation import check_separated_member, misplaced_bodies
 from tests.support.fsm.stores import DictStore
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 OLD, NEW = (letter * bodies.MIN_SEPARATED_BYTES for letter in (b"o", b"n"))
@@ -58,7 +59,7 @@ def stored_bodies(records):
     return sorted(decode_value(records[key]).value for key in records if key[:1] == b"\0")
 
 
-@pytest.mark.parametrize("seed", range(scaled(8)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(8)))
 def test_separation_changes_no_result_and_no_read(seed):
     with purging_all_sessions() if seed % 2 else nullcontext():
         rng, original = random.Random(seed), Original()

@@ -25,6 +25,7 @@ from anchor.storage.log.sync_receipts import encode_receipt
 from anchor.storage.rocksdb_files.framing import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.tails import SECTOR_BYTES, Tail, find_tails
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.plugins.tiers import UNSUPPORTED
 from tests.support.scale import scaled
 from tests.support.storage.builders import NODE_ID, as_after_a_crash, configuration, opened
@@ -57,7 +58,7 @@ def test_a_hole_in_any_unsynced_page_is_discarded(crashed: Crashed, tmp_path: Pa
         crashed.assert_opens_with_entries_before(crashed.copy(tmp_path / "d", hole), hole[0])
 
 
-@pytest.mark.parametrize("seed", range(scaled(5)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(5)))
 def test_several_holes_and_a_stale_mark(crashed: Crashed, tmp_path: Path, seed: int) -> None:
     """The log keeps exactly the entries before the first hole."""
     rng = random.Random(seed)

@@ -8,6 +8,7 @@ import pytest
 
 from anchor.conventions.instance_states import HEALTHY, PROBLEMS, STARTING_SECONDS
 from tests.agent.discovery.simulation import CANNOT_START, CRASHES, GOOD, HANGS, USAGE, World
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 DETECTION_SECONDS = 24  # a TTL, and a failover that extends it
@@ -156,14 +157,14 @@ class Story:
 
 @pytest.mark.parametrize("old_share", [0, 0.5], ids=["upgraded", "mixed"])
 def test_the_verdict_follows_the_truth(old_share):
-    for seed in range(scaled(15)):
+    for seed in range(FIRST_SEED, FIRST_SEED + scaled(15)):
         with World(seed, old_share) as world:
             assert not Story(world).run(), f"seed {seed}"
 
 
 def test_the_stories_expose_the_rules_of_the_last_release():
     found = set()
-    for seed in range(100):
+    for seed in range(FIRST_SEED, FIRST_SEED + 100):
         with World(seed, old_share=1) as world:
             found |= Story(world, is_strict=True).run().keys()
         if found >= {"a hidden problem", "a false alert"}:

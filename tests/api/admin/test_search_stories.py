@@ -24,6 +24,7 @@ from anchor.security.access_policy import NO_CALLER, current_caller
 from anchor.security.permissions import Permissions, merge_ranges, prefix_range
 from tests.support.api.instance_keys import keys_of
 from tests.support.api.secured_app import SecuredApp
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 from tests.support.work import executed_lines, lines_by_step
 
@@ -240,7 +241,7 @@ def check_agreement(shown, states):
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", range(scaled(6)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(6)))
 def test_all_views_show_the_truth(seed, app, clock, monkeypatch):
     story = Story(seed, app, clock, monkeypatch)
     for _ in range(20):

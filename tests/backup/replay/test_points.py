@@ -12,6 +12,7 @@ from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.fsm.mvcc.revision_times import RevisionTimes
 from tests.support.backup.replay_archives import Archived, alter, at, value_at
 from tests.support.fsm.random_log import KEYS, START_SECONDS, backup_records
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 
@@ -21,7 +22,7 @@ def content(state):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(scaled(1)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(1)))
 def test_random_points_have_the_state_of_the_cluster(old, seed):
     rng, by_time, by_revision, cuts = random.Random(seed), {}, {}, [old.cut]
     for step in range(150):

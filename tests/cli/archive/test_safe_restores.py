@@ -20,6 +20,7 @@ from anchor.storage.errors import StorageError
 from tests.cli.archive.restoring import accounts_in, administer
 from tests.support.backup.location_keys import new_identity
 from tests.support.backup.replay_archives import Archived
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.security.issuers import FakeIssuer
 
 ADMIN = User(Permissions(administers=True)).encode()
@@ -86,7 +87,7 @@ def test_the_marker_precedes_the_log_and_a_retry_decides_again(old, new, restore
     assert not requires_tls(new)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 12))
 def test_a_backup_by_name_has_its_own_tokens_without_those_revoked_later(tmp_path, restore, seed):
     rng = random.Random(seed)
     is_continuous, is_encrypted = seed % 2 == 0, seed % 3 == 0

@@ -13,10 +13,11 @@ from anchor.cli.terminal.value_diff import value_lines
 from anchor.client import Entry
 from anchor.conventions.text import printable_lines
 from tests.support.ciphertexts import ENCRYPTED
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 PIECES = [*"ab,, \n\n\t\r'\\\xa0\u200b\u8ba1\x1b", "\\n", " -> ", "10.0.0.0/8", "host=db"]
-SEEDS = range(scaled(5))
+SEEDS = range(FIRST_SEED, FIRST_SEED + scaled(5))
 
 
 def pairs(seed):

@@ -6,10 +6,11 @@ import pytest
 
 from anchor.client.config import snapshot as trees
 from anchor.client.config.snapshot import EMPTY, TreeBuilder
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 
-@pytest.mark.parametrize("seed", range(scaled(3)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(3)))
 def test_every_version_keeps_its_contents_and_knows_its_differences(seed, monkeypatch):
     monkeypatch.setattr(trees, "MAX_LEAF_KEYS", 4)
     rng = random.Random(seed)

@@ -23,6 +23,7 @@ from tests.support.client.fakes import (
     repeating_last,
 )
 from tests.support.client.replies import NUMBERS, line, put, watch_reply
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 from tests.support.waiting import eventually
 
@@ -66,7 +67,7 @@ class History:
         return b"".join(lines)
 
 
-@pytest.mark.parametrize("seed", range(scaled(5)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(5)))
 def test_each_change_is_delivered_once_wherever_responses_are_cut(seed: int) -> None:
     history = History(seed, 30)
     with (

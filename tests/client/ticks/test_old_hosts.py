@@ -11,6 +11,7 @@ import pytest
 
 from tests.client.ticks.simulation import World
 from tests.client.ticks.stories import CHECKS, check_the_verdict_is_true
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.released.versions import NoHistoryError, since, sources_of
 
 pytestmark = pytest.mark.system
@@ -59,7 +60,7 @@ def load(sources):
 @pytest.mark.parametrize("check", CHECKS)
 def test_the_promises_hold_beside_hosts_of_the_release(sources, monkeypatch, check):
     monkeypatch.setattr(World, "old_protocol", load(sources)[0])
-    for seed in range(12):
+    for seed in range(FIRST_SEED, FIRST_SEED + 12):
         check(seed)
 
 

@@ -9,6 +9,7 @@ import pytest
 from anchor.conventions.jobs import FAILED, LOST, OK, OVERDUE, PROBLEMS, RUNNING, STALLED, UNKNOWN
 from tests.client.ticks.simulation import World
 from tests.client.ticks.stories import CHECKS
+from tests.support.plugins.seeds import FIRST_SEED
 
 
 @pytest.fixture
@@ -19,14 +20,14 @@ def world():
 
 @pytest.mark.parametrize("check", CHECKS)
 def test_a_sample_of_stories(check):
-    for seed in range(16):
+    for seed in range(FIRST_SEED, FIRST_SEED + 16):
         check(seed)
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("check", CHECKS)
 def test_many_stories(check):
-    for seed in range(16, 1000):
+    for seed in range(FIRST_SEED + 16, FIRST_SEED + 1000):
         check(seed)
 
 

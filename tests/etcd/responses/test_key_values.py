@@ -10,6 +10,7 @@ from anchor.fsm import decode_value
 from anchor.fsm.commands import SESSION_ID_BYTES
 from anchor.fsm.encoding import records
 from anchor.fsm.errors import MalformedStateError
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 NUMBERS = [1] + [2**bits + step for bits in range(7, 63, 7) for step in (-1, 0, 12345)]
@@ -32,7 +33,7 @@ def random_record(rng):
     )
 
 
-@pytest.mark.parametrize("seed", range(scaled(3)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(3)))
 def test_every_record_format_and_size_is_encoded_as_protobuf_does(seed):
     rng = random.Random(seed)
     batch = [(rng.randbytes(rng.choice(SIZES[1:])), random_record(rng)) for _ in range(200)]
@@ -42,7 +43,7 @@ def test_every_record_format_and_size_is_encoded_as_protobuf_does(seed):
     assert with_tag(b"\x1a", block) == pb.DeleteRangeResponse(prev_kvs=messages).SerializeToString()
 
 
-@pytest.mark.parametrize("seed", range(scaled(3)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(3)))
 def test_neighbours_that_share_a_header_or_a_size_are_encoded_as_protobuf_does(seed):
     rng = random.Random(seed)
     headers = [each[: records.header_bytes(each)] for each in map(random_record, [rng] * 12)]

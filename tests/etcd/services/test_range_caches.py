@@ -23,6 +23,7 @@ from anchor.node.reads.context import SPARE_BYTES, ReadContext
 from tests.etcd.services.value_reads import record_value_reads
 from tests.support.etcd.nodes import TIMEOUT_SECONDS, BufferingService
 from tests.support.etcd.services import delete, put
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.waiting import run_until
 
 CREATE, ASCEND, DESCEND = pb.RangeRequest.CREATE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND
@@ -127,7 +128,7 @@ class Model:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 2))
 def test_cached_ranges_and_queues_agree_with_a_model(node, service, monkeypatch, seed):
     monkeypatch.setattr(reads, "BATCH_BYTES", 3000)
     monkeypatch.setattr(reads, "MIN_SCAN_KEYS", 3)
@@ -173,7 +174,7 @@ def reload_state(node):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 2))
 def test_lists_agree_with_a_model_whatever_happens_while_they_yield(
     node, service, monkeypatch, seed
 ):

@@ -24,6 +24,7 @@ from anchor.fsm.errors import MalformedStateError
 from tests.support.fsm.driver import TOKEN, TTL_MS, Driver
 from tests.support.fsm.entries import entry_of
 from tests.support.fsm.stores import DictStore
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 
@@ -138,7 +139,7 @@ def random_command(rng: random.Random, sessions: dict[int, ModelSession], index:
     return rng.choices([*weights], [*weights.values()])[0]
 
 
-@pytest.mark.parametrize("seed", range(scaled(4)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(4)))
 def test_the_limit_matches_the_model_despite_restarts_and_discarded_entries(seed: int) -> None:
     rng, store = random.Random(seed), DictStore()
     machine, log = StateMachine(store, entries_per_write=3), []

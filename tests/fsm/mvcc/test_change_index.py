@@ -10,6 +10,7 @@ from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.write_buffer import WriteBuffer
 from tests.support.fsm.mvcc import Member
 from tests.support.fsm.stores import DictStore
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 from tests.support.work import executed_lines
 
@@ -35,7 +36,7 @@ def test_later_writes_do_not_make_a_read_more_expensive(read):
     assert cost(400) < 1.5 * cost(40)
 
 
-@pytest.mark.parametrize("seed", range(scaled(10)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(10)))
 def test_undoing_the_changes_in_a_range_gives_its_earlier_state(seed, monkeypatch):
     monkeypatch.setattr(recent_changes, "MAX_SCANNED_REVISIONS", 3)
     monkeypatch.setattr(recent_changes, "MAX_INDEX_GAP_REVISIONS", 2)

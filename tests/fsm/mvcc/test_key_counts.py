@@ -33,6 +33,7 @@ from tests.support.fsm.counting import counter_of, finish
 from tests.support.fsm.driver import Driver
 from tests.support.fsm.revocations import apply_all, entry
 from tests.support.fsm.stores import DictStore
+from tests.support.plugins.seeds import FIRST_SEED
 
 KEYS = [b"%c%d" % (letter, number) for letter in b"ab\xff" for number in range(40)]
 
@@ -117,7 +118,7 @@ class World:
 
 @pytest.mark.system
 @pytest.mark.usefixtures("tiny_limits")
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 6))
 def test_counts_are_exact_at_every_revision(seed):
     world, answered = World(seed), 0
     for _ in range(150):
@@ -134,7 +135,7 @@ def test_counts_are_exact_at_every_revision(seed):
 
 
 @pytest.mark.usefixtures("tiny_limits")
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 3))
 def test_the_start_of_the_last_keys_is_exact(seed):
     world = World(seed)
     for _ in range(100):
@@ -148,7 +149,7 @@ def test_the_start_of_the_last_keys_is_exact(seed):
 
 
 @pytest.mark.usefixtures("tiny_limits")
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 3))
 def test_a_view_ignores_the_changes_that_other_readers_have_read_since(seed):
     world = World(seed)
     for _ in range(30):

@@ -20,6 +20,7 @@ from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.reads import MAX_RANGE_BYTES, MAX_RANGE_KEYS, MIN_SCAN_KEYS
 from tests.support.fsm.mvcc import Member
 from tests.support.fsm.stores import DictStore
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
@@ -29,7 +30,7 @@ def _operation(rng: random.Random, key: bytes) -> Put | DeleteRange:
     return Put(key, b"%d" % rng.randrange(9)) if rng.random() < 0.6 else DeleteRange(key)
 
 
-@pytest.mark.parametrize("seed", range(scaled(20)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(20)))
 def test_ranges_and_replaced_records_match_the_state_at_each_revision(
     seed: int, *, separates: bool
 ) -> None:

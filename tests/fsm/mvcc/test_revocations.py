@@ -40,6 +40,7 @@ from tests.support.fsm.purging import purging_all_sessions
 from tests.support.fsm.revocations import KEYS, LEASE, apply_all, changes_after, entry, purge_all
 from tests.support.fsm.separation import check_separated_member
 from tests.support.fsm.stores import DictStore
+from tests.support.plugins.seeds import FIRST_SEED
 
 
 def random_command(rng, revision):
@@ -74,7 +75,7 @@ def observe(machine, store, revision):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 12))
 def test_no_result_or_read_depends_on_the_progress_of_the_purge(seed, monkeypatch):
     monkeypatch.setattr(batch, "MIN_BULK_WRITES", 2)
     rng = random.Random(seed)

@@ -20,6 +20,7 @@ from anchor.fsm.queries import HistorySource, old_listing
 from anchor.fsm.queries.old_listing import follow_chains
 from tests.support.fsm.histories import KEYS, History, random_command
 from tests.support.fsm.purging import purging_all_sessions
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 
@@ -60,7 +61,7 @@ def test_changes_that_another_reader_has_added_count_once():
     assert (changed.read_to, changed.net_deletions(b"k", b"l")) == (5, 1)
 
 
-@pytest.mark.parametrize("seed", range(scaled(20)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(20)))
 def test_the_chains_give_the_keys_that_each_revision_had(seed, monkeypatch):
     monkeypatch.setattr(old_listing, "MIN_REVISIONS", 0)
     monkeypatch.setattr(old_listing, "REVISION_COST", old_listing.MAX_COST)

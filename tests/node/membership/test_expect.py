@@ -28,6 +28,7 @@ from anchor.node.sync import Signal
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.storage import DataDirectory
 from anchor.transport import Identification, Unreachable
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 from tests.support.storage.memory_log import MemoryLog
 
@@ -189,7 +190,7 @@ class BootstrapSimulation:
 @pytest.mark.parametrize("wipes", [False, True])
 def test_exactly_one_cluster_is_bootstrapped(spare: int, *, wipes: bool) -> None:
     """Each case runs many orders of starts, crashes and lost disks."""
-    for seed in range(scaled(150)):
+    for seed in range(FIRST_SEED, FIRST_SEED + scaled(150)):
         simulation = BootstrapSimulation(seed, spare=spare, wipes=wipes)
         for step in range(3000):
             simulation.step(without_faults=step > 1000)

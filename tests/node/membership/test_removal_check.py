@@ -19,6 +19,7 @@ from anchor.node.membership.removal_check import (
 )
 from anchor.raft import Configuration, Member
 from anchor.transport import Identification, JoinRequest, Unreachable, codec
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 from tests.support.waiting import run_until
 
@@ -113,7 +114,7 @@ def random_quorum(configuration: Configuration, rng: random.Random) -> set[str]:
     return quorum
 
 
-@pytest.mark.parametrize("seed", range(scaled(200)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(200)))
 def test_member_of_the_newest_committed_configuration_never_concludes_removal(
     seed: int,
 ) -> None:

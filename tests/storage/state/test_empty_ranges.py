@@ -9,6 +9,7 @@ import pytest
 
 from anchor.storage import RocksState
 from anchor.storage.state import database, empty_ranges
+from tests.support.plugins.seeds import FIRST_SEED
 
 
 @pytest.fixture
@@ -19,7 +20,7 @@ def state(tmp_path, monkeypatch):
         yield state
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 10))
 def test_iterations_match_a_dictionary(state, seed):
     rng, stored = random.Random(seed), {}
     keys = [b"k" + bytes(each) for size in range(4) for each in product(b"\0a\xff", repeat=size)]

@@ -16,6 +16,7 @@ from anchor.storage import CorruptionError, RocksState
 from anchor.storage.state.separation import RecordCache
 from anchor.storage.state.view import StateView
 from tests.support.fsm.entries import entry_of
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.storage.builders import with_protocol
 
 
@@ -52,7 +53,7 @@ def random_changes(rng, model, revision):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 3))
 def test_readers_see_whole_records_and_no_body_is_left_behind(tmp_path, seed):
     rng, model = random.Random(seed), with_protocol(7)
     for opening in range(3):

@@ -10,6 +10,7 @@ from anchor.raft.messages import AppendEntries, AppendEntriesResponse, Message
 from anchor.transport.options import TransportOptions
 from anchor.transport.outgoing.append_outbox import AppendOutbox, out_of_band_heartbeat
 from tests.support.node.replicas import World, put
+from tests.support.plugins.seeds import FIRST_SEED
 
 pytestmark = pytest.mark.system
 
@@ -87,7 +88,7 @@ class SlowWorld(World):
             self._arrive(message)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + 20))
 def test_logs_converge_despite_split_merged_and_lost_appends(seed: int) -> None:
     world = SlowWorld(seed)
     world.tick(200)

@@ -11,6 +11,7 @@ from anchor.cli.terminal.value_diff import value_lines
 from anchor.client import Change, Entry
 from anchor.reports.lines import Style
 from tests.support.ciphertexts import ENCRYPTED, ROTATED
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 
 
@@ -101,7 +102,7 @@ def test_each_change_in_a_long_line_is_highlighted():
     assert (old, new) == (["0", "10.0.60.0/24"], ["9", "0.0.0.0/0"])
 
 
-@pytest.mark.parametrize("seed", range(scaled(6)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(6)))
 def test_edits_turn_the_old_lines_into_the_new_ones(seed):
     rng = random.Random(seed)
     for length, variety in ((5, 2), (40, 5), (600, 3), (600, 10**9)):

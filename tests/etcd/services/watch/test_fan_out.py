@@ -19,6 +19,7 @@ from tests.etcd.services.watch.memory_node import MemoryNode, running_memory_nod
 from tests.support.etcd.grpc.accounting import admit_all, discarding
 from tests.support.etcd.grpc.raw_client import DATA, END_HEADERS, HEADERS, WATCH, frame
 from tests.support.etcd.watch_client import TIMEOUT_SECONDS, events_of
+from tests.support.plugins.seeds import FIRST_SEED
 from tests.support.scale import scaled
 from tests.support.transport.grpc_messages import with_prefix
 
@@ -83,7 +84,7 @@ def watching(node: MemoryNode, window: int, streams: int, per_stream: int):
         yield Watches(client, window, streams, per_stream)
 
 
-@pytest.mark.parametrize("seed", range(scaled(8)))
+@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + scaled(8)))
 def test_every_watch_gets_whole_revisions_in_order(node: MemoryNode, seed: int) -> None:
     rng = random.Random(seed)
     window = (5000, 65_535, 300_000, 1 << 30)[seed % 4]
