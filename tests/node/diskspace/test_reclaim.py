@@ -112,6 +112,20 @@ def test_continuous_overwrites_delay_a_pass_only_for_a_while(node: Node) -> None
     assert node.now >= MAX_WAIT_SECONDS
 
 
+def test_the_next_pass_waits_for_the_pause_after_a_slow_one(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reclaim, "pause_seconds", lambda _: 100)
+    for _ in range(2):
+        node.write(VALUE_BYTES)
+        node.write(1)
+        node.compact_history()
+        node.idle(30)
+        assert node.passes == 1
+    node.idle(60)
+    assert node.passes == 2
+
+
 def test_a_snapshot_of_replaced_tables_goes_once_no_member_needs_it(node: Node) -> None:
     """RocksDB's own compactions cause this too, without any dead data."""
     node.write(VALUE_BYTES)

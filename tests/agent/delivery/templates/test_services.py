@@ -196,6 +196,7 @@ def test_metadata_that_no_instance_has_is_an_error_of_the_template(rendered):
     [
         ("{% for each in instances %}{{ each.meta.w }}{% endfor %}", {}),
         ("{{ services.s0 | sort(attribute='meta.w') | length }}", {}),
+        ("{% for each in services.s0 + services.none %}{{ each.meta.w }}{% endfor %}", {}),
         ("{{ services.s1[0].host }}{{ services.s0 | map(attribute='meta.w') | join }}", {"w": ";"}),
         ("{% for each in services.s0 + services.s1 %}{{ each.meta.w | int }}{% endfor %}",
          {"w": "high"}),
