@@ -45,7 +45,7 @@ def test_the_file_prints_the_examples(pyz: Path, bare_environment: dict[str, str
 
 def test_the_file_prints_the_manual(pyz: Path, bare_environment: dict[str, str]) -> None:
     """Its pages are not unpacked."""
-    for arguments, text in ((["help"], manual.pages()["deploy"]), (["help", "deploy"], "systemd")):
+    for arguments, text in ((["help"], "troubleshooting"), (["help", "deploy"], "systemd")):
         assert text in subprocess.check_output([pyz, *arguments], env=bare_environment, text=True)
 
 

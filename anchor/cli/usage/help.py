@@ -17,10 +17,12 @@ if TYPE_CHECKING:
 
 WIDTH = 80
 _LEFT_COLUMN_WIDTH = 28
+_BARE_PROGRAM = re.compile(r"(?<!/)anchor\.pyz")  # An example that gives a path needs that path.
 
 _EXIT_CODES = """\
 Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 conflict or txn
-conditions not met, 5 no leader, 6 lock held by another client, 7 unreachable."""
+conditions not met, 5 no leader, 6 lock held by another client, 7 unreachable,
+8 keys differ (only with --exit-code)."""
 
 _POINT_HELP = """\
 POINT is a revision (4711), an age (10m, 1h30m, 2d) or a date and time
@@ -44,6 +46,7 @@ Use it: any node accepts any request
 
 Subcommands (each has its own --help; --endpoints HOST:PORT,... names the nodes)
 {subcommands}
+
 {exit_codes}
 
 Manual ({program} help NAME reads a page or searches; 'help flags' has all flags)
@@ -106,7 +109,7 @@ def group_help(program: str, group: Sequence[Help]) -> str:
 
 def _format_examples(program: str, examples: Sequence[str]) -> str:
     heading = "Examples" if len(examples) > 1 else "Example"
-    commands = "\n".join(examples).replace("anchor.pyz", program)
+    commands = _BARE_PROGRAM.sub(lambda _: program, "\n".join(examples))
     return f"{heading}\n{textwrap.indent(commands, '  ')}"
 
 
@@ -142,16 +145,14 @@ def overview(program: str, names_by_task: Mapping[str, Iterable[str]]) -> str:
 
 
 def _page_rows() -> dict[str, str]:
-    """Return the summary of each page. Pages such as ``reference-api`` share a row of topics."""
-    rows: dict[str, str] = {}
-    topics: dict[str, list[str]] = {}
-    for name, summary in manual.pages().items():
-        series, _, topic = name.partition("-")
-        if topic:
-            topics.setdefault(f"{series}-TOPIC", []).append(topic)
-        else:
-            rows[name] = summary
-    return rows | {series: ", ".join(names) for series, names in topics.items()}
+    """Return the names of the pages for each task, and then the topics of the reference."""
+    pages = manual.pages()
+    rows = {
+        task: ", ".join(name for name in names if name in pages)
+        for task, names in manual.PAGES_BY_TASK.items()
+    }
+    topics = [name.removeprefix("reference-") for name in pages if name.startswith("reference-")]
+    return rows | {"reference-TOPIC": ", ".join(topics)}
 
 
 def usage_hint(program: str, *, first_time: bool) -> str:

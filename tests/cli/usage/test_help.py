@@ -34,7 +34,7 @@ def test_help_starts_with_examples_that_parse(name, tmp_path, monkeypatch):
     assert heading in {"Example", "Examples"}
     assert examples
     for example in examples:
-        line = re.search(rf"{PROGRAM} ({name}\b[^<>|)#]*)", example)[1]
+        line = re.search(rf"/anchor\.pyz ({name}\b[^<>|)#]*)", example)[1]
         parsed = plan(line)
         assert not isinstance(parsed, UsageErrors), parsed
         assert not getattr(parsed, "warnings", ())
@@ -43,7 +43,7 @@ def test_help_starts_with_examples_that_parse(name, tmp_path, monkeypatch):
 @pytest.mark.parametrize("name", NAMES)
 def test_help_ends_with_a_page_that_covers_the_subcommand(name):
     page = plan(f"{name} --help").text.rpartition(f"\nManual: {PROGRAM} help ")[2]
-    assert page in manual.pages().keys() - {"reference-commands", "releases"}  # only lists
+    assert page in {*manual.pages()} - {"reference-commands", "releases"}  # only lists
     text = " ".join((manual.DIRECTORY / f"{page}.md").read_text().split())
     is_covered = bool(re.search(rf"(anchor\.pyz |`){name}[ `]", text))
     assert is_covered, f"{page}.md does not show {name}"
@@ -64,6 +64,23 @@ def test_the_reference_explains_the_flags_of_the_help(name):
     flags = re.findall(r"^  (?:-\w, )?(--[a-z-]+)", plan(f"{name} --help").text, re.MULTILINE)
     listed = re.findall(r"^- `(?:-\w, )?(--[a-z-]+).*`: ", REFERENCE.get(name, ""), re.MULTILINE)
     assert listed == [flag for flag in flags if flag != "--consistency"]
+
+
+@pytest.mark.parametrize("program", [PROGRAM, "/opt/anchor.pyz", "anchor"])
+def test_an_example_names_the_program_as_it_was_started_unless_it_gives_a_path(program):
+    def shown(name):
+        return parse_command_line([name, "--help"], {}, program).text
+
+    assert f"\n  {program} get " in shown("get")
+    assert "sudo ./anchor.pyz install" in shown("install")
+    assert "sudo /usr/local/bin/anchor.pyz uninstall" in shown("uninstall")
+
+
+@pytest.mark.parametrize("line", ["--help", "diff --help", "import --help"])
+def test_help_lists_the_exit_codes_of_the_reference(line):
+    documented = re.findall(r"^  (\d)  ", manual.page("reference-cli", "Exit codes"), re.MULTILINE)
+    listed = plan(line).text.partition("\nExit codes:")[2].partition("\n\n")[0]
+    assert re.findall(r"\d", listed) == documented != []
 
 
 def test_help_connecting_has_the_connection_flags():

@@ -102,11 +102,12 @@ def test_help_lists_the_pages_after_the_subcommands() -> None:
     shown = plan("help")
     assert isinstance(shown, Show)
     assert not shown.is_page
-    pages = shown.text.partition("\nManual (")[2]
-    listed = set()
-    for name, text in re.findall(r"^  (\S+)(.*(?:\n   .*)*)", pages, re.MULTILINE):
-        listed |= {name.replace("TOPIC", word) for word in re.findall(r"\w+", text)}
-    assert listed == {*manual.pages()}
+    rows = shown.text.partition("\nManual (")[2]
+    listed = []
+    for task, names in re.findall(r"^  (\S.*?)  (.*(?:\n   .*)*)", rows, re.MULTILINE):
+        prefix = "reference-" if task == "reference-TOPIC" else ""
+        listed += [prefix + name for name in re.findall(r"[\w-]+", names)]
+    assert sorted(listed) == sorted(manual.pages())
 
 
 @pytest.mark.parametrize("subcommand", ["get", "member add", "dashboard", "snapshot", "recover"])
