@@ -176,7 +176,7 @@ def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:
     """The hosts of its rollout run at once, with a server and a probe that always succeed."""
     page = README.parent / "anchor/manual/delivery.md"
     check_transcripts(shell, page)
-    text = page.read_text().replace("\\\n", "")
+    text = page.with_stem("rollouts").read_text().replace("\\\n", "")
     marked = re.findall(r"<!-- rollout: (\w+) -->\n *```sh\n(.*?)\n *```", text, re.DOTALL)
     blocks = {name: block.splitlines() for name, block in marked}
     server = f"exec python3 {SERVER} 127.0.0.1:8080"

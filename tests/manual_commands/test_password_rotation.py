@@ -80,8 +80,8 @@ class Site:
 
     def start_recipe(self):
         """Return the shell that runs the recipe, once it has ended or awaits the probation."""
-        page = (ROOT / "anchor/manual/delivery.md").read_text()
-        section = page.partition("### Rotating a database password")[2].partition("\n## ")[0]
+        page = (ROOT / "anchor/manual/rollouts.md").read_text()
+        section = page.partition("## Rotating a database password")[2].partition("\n## ")[0]
         shell = self._start("".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)), "recipe")
         eventually(
             "the rollout is complete",

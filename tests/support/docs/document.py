@@ -11,7 +11,9 @@ from tests.support.docs.pages import PAGES, README
 _TEXTS = {path.stem.lower(): path.read_text() for path in (README, *PAGES)}
 _APPENDED_PAGES = {  # The test of a page also runs the commands of these pages.
     "backups": ["reference-backups"],
+    "delivery": ["rollouts"],
     "etcd": ["reference-etcd"],
+    "locks": ["jobs"],
     "membership": ["reference-operations"],
     "security": ["users", "reference-security"],
 }

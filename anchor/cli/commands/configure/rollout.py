@@ -240,7 +240,7 @@ SUBCOMMANDS = {
             "anchor.pyz rollout rollouts/app",
             "anchor.pyz rollout rollouts/app --wait 10m --min-hosts 2",
         ),
-        page="delivery",
+        page="rollouts",
         options=(
             Option("wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000),
                    OWN, "exit with 0 once all hosts have the current keys, and with 1 on a failure "

@@ -168,7 +168,7 @@ SUBCOMMANDS = {
         "A failed run is not repeated, and jobs shows it. Of the times that were "
         "missed, only the latest runs, within --grace. cron waits out outages and runs until it "
         "is stopped.",
-        examples=("anchor.pyz cron jobs/cleanup '*/5 * * * *' -- ./cleanup.sh",), page="locks",
+        examples=("anchor.pyz cron jobs/cleanup '*/5 * * * *' -- ./cleanup.sh",), page="jobs",
         options=CRON_OPTIONS, check=check_name, uses_sessions=True, runs_long=always,
         extra_operands_hint="Quote the schedule, as in '*/5 * * * *', so that the shell leaves it "
         "alone.",

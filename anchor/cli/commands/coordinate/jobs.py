@@ -73,7 +73,7 @@ SUBCOMMANDS = {
         "run did, is overdue if no host started a run in time, is lost if a host died during a "
         "run, and is stalled if two runs in a row were skipped or interrupted. To retire a job, "
         "stop its processes and then delete the key NAME.ticks.",
-        examples=("anchor.pyz jobs",), page="locks",
+        examples=("anchor.pyz jobs",), page="jobs",
         is_read=True, has_prefix=True,
     ),
 }  # fmt: skip
