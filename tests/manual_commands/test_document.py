@@ -82,4 +82,5 @@ def test_every_document_with_client_commands_has_a_test():
         "login-people",  # needs a provider and oauth2-proxy; see tests/console/people
         "pods",  # needs Kubernetes; see tests/kubernetes/test_applications.py
         "production",  # sets up a new cluster; see tests/packaging/test_production.py
+        "upgrading",  # needs systemd and ssh; see tests/packaging/test_production.py
     }

@@ -86,7 +86,8 @@ def check_upgrade(site: Site, reader: Reader) -> None:
     reader.run("scp anchor.pyz host2:")
     change = "with zipfile.ZipFile('anchor.pyz', 'a') as file: file.comment = b'new'"
     reader.run(f'python3 -c "import zipfile\n{change}"')
-    output = reader.follow("Upgrading")
+    commands = commands_of("upgrading", "Upgrading one node at a time")
+    output = "".join(reader.run(each, with_errors=True) for each in commands)
     assert "All hosts run" in output
     assert re.findall("Delete that file: (.*)", output) == ["ssh host2 rm anchor.pyz"]
     reader.run("ssh host2 rm anchor.pyz")

@@ -180,14 +180,14 @@ def test_rolling_upgrade_and_rollback(hosts: Hosts, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_the_upgrade_of_a_cluster_that_is_too_old_stops_at_the_first_host(old_hosts: Hosts) -> None:
-    """That host can return to its release, and a full stop then upgrades the cluster."""
+    """That host can return to its release, and the cluster is then upgraded offline."""
     hosts, old = old_hosts, old_hosts.directory / "old.pyz"
     hosts.run(old, "put", "before", "kept", "--endpoints", hosts.endpoints)
     hosts.environment["READY_TIMEOUT"] = "20s"
     output = hosts.upgrade(hosts.pyz, code=1)
     (first,) = re.findall(r"^Upgrading (\S+)$", output, re.MULTILINE)
     assert f"{first} did not become ready" in output
-    assert "release by release or with a full stop" in output
+    assert "release by release or offline" in output
 
     hosts.run(old, "put", "during", "kept", "--endpoints", hosts.endpoint_of(hosts.leader()))
     (rollback,) = re.findall(r"^  (ssh .*)$", output, re.MULTILINE)

@@ -94,8 +94,8 @@ def test_every_topic_shows_a_page(name: str) -> None:
 
 
 def test_a_topic_starts_at_its_section() -> None:
-    start = "This is a part of the page 'membership'.\n\n## Upgrading"
-    assert plan("help upgrading").text.startswith(start)
+    start = "This is a part of the page 'reference-cli'.\n\n## Connecting"
+    assert plan("help connecting").text.startswith(start)
 
 
 def test_help_lists_the_pages_after_the_subcommands() -> None:
@@ -131,7 +131,7 @@ def test_a_word_that_the_manual_lacks_is_an_error(name: str, ending: str) -> Non
     ("query", "command"),
     [
         ("TLS", "help security"),
-        ("upgrade", "help membership upgrading"),
+        ("upgrade", "help upgrading"),
         ("alerts", "help reference-monitoring alerts"),
         ("prometheus", "help monitoring "),
         ("renew certificate", "help security renewing-certificates"),
