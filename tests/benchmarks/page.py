@@ -16,7 +16,7 @@ from tests.support.cluster.processes import ROOT
 
 PAGES = [
     ROOT / f"{each}.md"
-    for each in ("anchor/manual/guarantees", "README", "tests/benchmarks/README")
+    for each in ("anchor/manual/performance", "README", "tests/benchmarks/README")
 ]
 CHART = ROOT / "examples/speed.svg"
 OVERLOAD_PLOT = ROOT / "examples/overload.svg"
