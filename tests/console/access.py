@@ -27,7 +27,7 @@ def fill_rule(form, kind, name, *, read=True, write=False):
 def take_token(page, name):
     shown = dialog(page, f"Token for {name}")
     token = shown.locator(".command code").inner_text()
-    page.keyboard.press("Escape")
+    shown.get_by_role("button", name="Close").click()
     expect(page.locator("dialog")).to_have_count(0)
     stored = page.evaluate("JSON.stringify([localStorage, sessionStorage])")
     assert token not in page.content() + page.url + stored

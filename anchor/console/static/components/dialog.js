@@ -6,6 +6,7 @@ import { sentence } from "../lib/format.js";
 import { button } from "./controls.js";
 import { notice } from "./display.js";
 
+const DISCARD = { title: "Discard your changes?", body: "They have not been saved." };
 const dialogs = new Map(); // `owner`, `discard` and `mustStay` of each element that is not closed
 let userName; // null for an anonymous user, and undefined on the login page
 
@@ -39,13 +40,15 @@ export class InputError extends Error {}
  * @param {function(): boolean} [options.isUnsaved] Whether the dialog has something that exists
  *     nowhere else. It then outlasts the Back button and a new login of the same user, and Cancel,
  *     Escape and the browser ask first. By default, that is so once text was typed.
+ * @param {{title: string, body: string}} [options.question] What Cancel and Escape then ask.
  */
-export function dialog({ title, body, confirmLabel, danger, wide, fullscreen, action, isUnsaved }) {
+export function dialog(options) {
+  const { title, body, confirmLabel, danger, wide, fullscreen, action, isUnsaved } = options;
   // A double click calls this twice if the dialog opens only after a request.
   if (topDialog()?.ariaLabel === title) return Promise.resolve(false);
   const failure = h(".dialog-failure");
-  const cancel =
-    button(confirmLabel ? "Cancel" : "Close", { autofocus: Boolean(danger), onclick: discard });
+  const onclick = confirmLabel ? discard : () => element.close();
+  const cancel = button(confirmLabel ? "Cancel" : "Close", { autofocus: Boolean(danger), onclick });
   const submit = confirmLabel &&
     button(confirmLabel, { type: "submit", kind: danger ? "danger" : "primary" });
   const isLocked = () => cancel.ariaDisabled === "true";
@@ -57,9 +60,8 @@ export function dialog({ title, body, confirmLabel, danger, wide, fullscreen, ac
   async function discard() {
     if (isLocked()) return;
     abortAction?.();
-    const question = { title: "Discard your changes?", body: "They have not been saved." };
-    const mustAsk = confirmLabel && isAtRisk();
-    if (!mustAsk || await confirm({ ...question, confirmLabel: "Discard" })) element.close();
+    const { question = DISCARD } = options;
+    if (!isAtRisk() || await confirm({ ...question, confirmLabel: "Discard" })) element.close();
   }
 
   async function unlessCancelled(promise) {
@@ -135,10 +137,14 @@ export function confirm(options) {
   return dialog({ danger: true, ...options });
 }
 
-/** Close the dialogs because their view is gone, unless they are unsaved or are writing. */
+/**
+ * Close the dialogs because their view is gone, unless they are unsaved or are writing.
+ * Those below such a dialog stay too, because they receive its result.
+ */
 export function closeDialogs() {
-  for (const [element, { mustStay }] of dialogs) {
-    if (!mustStay()) element.close();
+  for (const [element, { mustStay }] of [...dialogs].reverse()) {
+    if (element.open && mustStay()) return;
+    element.close();
   }
 }
 

@@ -202,5 +202,6 @@ function showToken(user, { id, token }) {
     h(".access-token", command(token, "Copy the token")),
     h("p.muted.small", "Its ID is ", h("code", id), ". Clients send it as a bearer token."),
   ];
-  dialog({ title: `Token for ${user}`, body, isUnsaved: () => true });
+  const question = { title: "Discard the token?", body: "It cannot be shown again." };
+  dialog({ title: `Token for ${user}`, body, isUnsaved: () => true, question });
 }

@@ -25,6 +25,7 @@ export function permissionsEditor(permissions) {
     const { row, read } = ruleEditor(rule, () => {
       readers.delete(row);
       row.remove();
+      list.dispatchEvent(new Event("input", { bubbles: true })); // the dialog is now unsaved
       add.focus();
     });
     readers.set(row, read);

@@ -9,6 +9,7 @@ import { formatBytes, formatCount, formatMs, plural, sentence } from "../../lib/
 
 const OWN_PREFIX = "anchor-bench-"; // The node appends a random part.
 const NO_RESULT = " How far the test got is unknown. Any keys that it has left will expire.";
+const VIEW_LEFT = "The view that would show the test has closed. Start the test again in Cluster.";
 
 /** Add the button to the view's actions, and return the element that shows the test. */
 export function loadTest({ user, actions, signal }) {
@@ -61,6 +62,7 @@ async function askForPrefix(options) {
   const hint = "You must be allowed to write there. An application that reads this prefix would " +
     "receive the test's keys.";
   const action = (unlessCancelled) => {
+    if (options.signal.aborted) throw new InputError(VIEW_LEFT);
     if (!prefix.value) throw new InputError("enter a prefix that no application reads");
     return unlessCancelled(requestPlan(prefix.value, options));
   };

@@ -66,6 +66,11 @@ export function openEditor({ key, entry = null, isNew, folder, restored }, conte
   }, context);
   name.setSelectionRange(name.value.length, name.value.length);
   name.addEventListener("input", value.checkSoon);
+  name.addEventListener("keydown", (event) => {
+    if (event.key !== "Enter" || event.ctrlKey || event.metaKey || event.isComposing) return;
+    event.preventDefault(); // submitting would create the key with an empty value
+    value.focus();
+  });
   element.closest("form").addEventListener("input", () => (isDirty = true));
 
   // Writes of the same value, which renew a TTL, wait until the user saves.

@@ -94,7 +94,9 @@ export function valueField(initial, { autofocus, currentKey, isSecret }) {
   }
 
   function indent() {
-    if (!jsonError(area.value)) setDraft({ ...draft, text: indentJson(area.value) });
+    if (jsonError(area.value)) return;
+    setDraft({ ...draft, text: indentJson(area.value) });
+    area.dispatchEvent(new Event("input", { bubbles: true })); // the dialog is now unsaved
   }
 
   function report(text) {

@@ -122,7 +122,7 @@ function openValue(row, onDone) {
   const value = valueField(row.bytes, { autofocus: true, currentKey: () => row.key, isSecret });
   let isDirty = false;
   dialog({
-    title: `Edit ${spell(row.key)}`,
+    title: row.name ? `Edit ${spell(row.key)}` : "Edit the value", // never the table's own title
     body: [isSecret() && secretNotice(), h(".keys-steps", value.element)],
     confirmLabel: "Done",
     fullscreen: true,
