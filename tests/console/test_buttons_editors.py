@@ -207,12 +207,25 @@ def test_a_promotion_deletes_only_a_key_that_is_ticked_itself(tabs, node):
     expect(page.get_by_label("Copy cache/host")).not_to_be_checked()
 
 
+def test_a_conflict_shows_all_changes_since_the_editor_was_opened(tabs, node):
+    put(node, "twice/k", "a\nb\nc")
+    page = tabs.open(node, "keys?key=twice/k")
+    press(page, "Edit")
+    editor(page).fill("a\nmine\nc")
+    theirs = page.locator(".keys-conflict ins")
+    put(node, "twice/k", "first\nb\nc")
+    expect(theirs).to_have_text(["first"])
+    put(node, "twice/k", "first\nb\nsecond")
+    expect(theirs).to_have_text(["first", "second"])
+
+
 def test_a_save_outlasts_a_change_of_leader(tabs, cluster):
     save_while_the_leader_changes(tabs.blank(*cluster.nodes), cluster, "failover/")
 
 
-def test_a_diff_shows_every_difference(tabs, node):
+@pytest.mark.parametrize("script", ["diffs.js", "many_edits.js"])
+def test_a_diff_shows_every_difference(tabs, node, script):
     seed = random.randrange(1, 2**31 - 1)
     print(f"seed {seed}")
-    checks = (Path(__file__).parent / "keys/diffs.js").read_text()
+    checks = (Path(__file__).parent / "keys" / script).read_text()
     assert tabs.open(node, "keys").evaluate(checks, [seed, scaled(150)]) == []

@@ -15,8 +15,11 @@ if TYPE_CHECKING:
     from anchor.reports.lines import Line
 
 _MAX_SHORT_LENGTH = 32
-_MAX_LINES = 20
-_MAX_CHARACTERS = 4000
+_WHOLE_VALUE_LIMITS = 20, 4000
+"""The lines and characters that are shown of a value that is created or deleted."""
+_EDIT_LIMITS = 400, 20_000
+"""The same for a changed value, of which each line may be the one that matters."""
+_CONTEXT_CHARACTERS = 40
 _INDENT = ("      ", Style.PLAIN)
 
 
@@ -35,7 +38,8 @@ def diff_lines(current: bytes | None, planned: bytes | None, *, is_whole: bool) 
     if encryption_labels(current, planned) or (_is_short(current) and _is_short(planned)):
         return
     lines = value_lines(current, planned)
-    for line in lines if is_whole else _abridged(lines):
+    limits = _WHOLE_VALUE_LIMITS if current is None or planned is None else _EDIT_LIMITS
+    for line in lines if is_whole else _abridged(map(_folded, lines), *limits):
         yield [_INDENT, *((printable_lines(text), style) for text, style in line)]
 
 
@@ -43,11 +47,26 @@ def _is_short(value: bytes | None) -> bool:
     return value is None or (is_text(value) and len(value.decode()) <= _MAX_SHORT_LENGTH)
 
 
-def _abridged(lines: Iterable[Line]) -> Iterator[Line]:
+def _folded(line: Line) -> Line:
+    """Return a line of a diff without the middle of each long, unchanged part."""
+    has_marks = len(line) > 1
+    unchanged = {Style.REMOVED, Style.ADDED} if has_marks else {Style.PLAIN}
+    parts: Line = []
+    for text, style in line:
+        hidden = len(text) - 2 * _CONTEXT_CHARACTERS
+        if style in unchanged and hidden > _CONTEXT_CHARACTERS:
+            start, end = text[:_CONTEXT_CHARACTERS], text[-_CONTEXT_CHARACTERS:]
+            parts += (start, style), (f" [{hidden:,} unchanged] ", Style.FAINT), (end, style)
+        else:
+            parts.append((text, style))
+    return parts
+
+
+def _abridged(lines: Iterable[Line], max_lines: int, max_characters: int) -> Iterator[Line]:
     characters = 0
     for number, line in enumerate(lines):
         characters += sum(len(text) for text, _ in line)
-        if number == _MAX_LINES or characters > _MAX_CHARACTERS:
+        if number == max_lines or characters > max_characters:
             yield [("\\ more changes are not shown; --dry-run shows all", Style.HEADING)]
             return
         yield line

@@ -7,10 +7,11 @@ import { plural } from "../lib/format.js";
 import { isSame } from "../lib/values.js";
 import { button } from "./controls.js";
 
-const FIRST_ROWS = 100;
+const FIRST_ROWS = 100; // of a value that is created or deleted
 const MORE_ROWS = 1000;
 const CONTEXT_CHARACTERS = 100; // at either end of a long text that is unchanged
-const CHANGED_CHARACTERS = 1000; // the same for a changed one
+const CHANGED_CHARACTERS = 1000; // the same for a line that is added or removed
+const EDITED_CHARACTERS = 10_000; // the same for a changed part of a line
 const INVISIBLE = /((?![ \t])[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}])/u;
 const INVISIBLE_OR_TAB = /((?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}])/u;
 const NOT_ASCII = /([^ -~])/u;
@@ -39,7 +40,7 @@ export function diffView(oldBytes, newBytes, [oldLabel, newLabel] = ["Before", "
     more.hidden = rest.hidden = start + count >= rows.length;
     rest.textContent = `Not shown yet: ${plural(length, "changed line")}`;
   };
-  show(FIRST_ROWS);
+  show(oldBytes && newBytes ? MORE_ROWS : FIRST_ROWS);
   const onclick = () =>
     element.replaceWith(diffView(oldBytes, newBytes, [oldLabel, newLabel], { mayIndent: false }));
   const element = h(".diff", { class: `diff-${format}` }, h("table", h("thead", head), body),
@@ -58,12 +59,13 @@ function diffRow(row, format) {
   const looksAlike = texts[0].normalize("NFKC") === texts[1].normalize("NFKC");
   const escaped = !isPair ? INVISIBLE : looksAlike ? NOT_ASCII : INVISIBLE_OR_TAB;
   const endings = new Set([row.old, row.new].map((line) => line && endingOf(line.text)));
+  const endLength = isPair ? EDITED_CHARACTERS : CHANGED_CHARACTERS;
   const cell = (side, tag, segments) => {
     const line = row[side];
     if (!line) return h("td.absent", { class: side });
     const content = segments.map((text, index) => text && (index % 2
       ? folded(text, CONTEXT_CHARACTERS, "unchanged", INVISIBLE)
-      : h(tag, { class: isPair && "part" }, folded(text, CHANGED_CHARACTERS, "changed", escaped))));
+      : h(tag, { class: isPair && "part" }, folded(text, endLength, "changed", escaped))));
     const ending = isPair && endings.size > 1 && h("span.ending", endingOf(line.text));
     const number = ["text", "json"].includes(format) && h("span.number", line.number);
     return h("td", { class: side }, number, h("span.line", content, ending));

@@ -3,10 +3,13 @@
 import { hexDump, indentJson, inspectValue, isEncrypted } from "./values.js";
 
 const CONTEXT_LINES = 3;
-const MAX_EDITS = 1000; // beyond these two, the differing middle is shown as replaced
+const MAX_EDITS = 1000; // beyond these two, the differing middle is split at its unique items
 const MAX_STEPS = 5_000_000;
-const MAX_WORD_EDITS = 100; // the same within one line
-const WORD = /[\p{L}\p{M}\p{N}_]{1,24}|./gsu;
+const MIN_EDITS = 100; // that are allowed between two unique items
+// An item of a list, such as 10.0.0.0/8, is one word, because its pieces also occur in the others.
+const ITEM = String.raw`[^\s,;:="'|()[\]{}]`;
+const WORD =
+  new RegExp(String.raw`(?<!${ITEM})${ITEM}{1,40}(?!${ITEM})|[\p{L}\p{M}\p{N}_]{1,24}|.`, "gsu");
 
 /**
  * @typedef {object} Row
@@ -76,7 +79,8 @@ export function diffLines(before, after) {
 /** Split two lines into arrays of texts that are, in turn, changed and common. */
 export function diffWords(...lines) {
   const words = lines.map((line) => line.match(WORD) ?? []);
-  const runs = commonRuns(...words, MAX_WORD_EDITS);
+  // The shortest path would give up an unchanged item to match the separators of two others.
+  const runs = commonRuns(...words, anchoredPath);
   return words.map((side, index) => {
     let end = 0;
     return runs.flatMap((run) => {
@@ -97,15 +101,67 @@ export function commonEnds(left, right) {
 }
 
 /** Return `[x, y, length]` for each run of common lines. The last one reaches both ends. */
-function commonRuns(before, after, maxEdits = MAX_EDITS) {
+function commonRuns(before, after, findPath = (...sides) => shortestPath(...sides, MAX_EDITS)) {
   const [head, tail] = commonEnds(before, after);
   const [endX, endY] = [before.length - tail, after.length - tail];
-  const middle = shortestPath(before.slice(head, endX), after.slice(head, endY), maxEdits);
+  const sides = [before.slice(head, endX), after.slice(head, endY)];
+  const middle = findPath(...sides) ?? anchoredPath(...sides);
   const shifted = middle.map(([x, y, length]) => [x + head, y + head, length]);
   return [[0, 0, head], ...shifted, [endX, endY, tail]];
 }
 
+/** The time of `shortestPath` grows with the square of the edits, so this keeps it linear. */
+function affordableEdits(before, after) {
+  return Math.min(MAX_EDITS, Math.max(MIN_EDITS, 5 * Math.sqrt(before.length + after.length)));
+}
+
+/** Compare the parts between the unique items. A part with too many edits counts as replaced. */
+function anchoredPath(before, after) {
+  const anchors = uniqueMatches(before, after);
+  let [x, y] = [0, 0];
+  return [...anchors, [before.length, after.length]].flatMap(([endX, endY]) => {
+    const sides = [before.slice(x, endX), after.slice(y, endY)];
+    const path = shortestPath(...sides, affordableEdits(...sides)) ?? [];
+    const runs = path.map(([runX, runY, length]) => [x + runX, y + runY, length]);
+    [x, y] = [endX + 1, endY + 1];
+    return endX < before.length ? [...runs, [endX, endY, 1]] : runs;
+  }).reduce(joinRun, []);
+}
+
+function joinRun(runs, run) {
+  const last = runs.at(-1);
+  if (last && last[0] + last[2] === run[0] && last[1] + last[2] === run[1]) last[2] += run[2];
+  else runs.push(run);
+  return runs;
+}
+
+/** Return `[x, y]` for the longest common sequence of items that occur once (patience diff). */
+function uniqueMatches(before, after) {
+  const [left, right] = [before, after].map((items) => {
+    const positions = new Map();
+    items.forEach((item, index) => positions.set(item, positions.has(item) ? -1 : index));
+    return positions;
+  });
+  const ends = []; // for each length, the match with the lowest x that ends such a sequence
+  for (const [item, y] of right) {
+    const x = left.get(item) ?? -1;
+    if (x < 0 || y < 0) continue;
+    let [low, high] = [0, ends.length];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (ends[middle].x < x) low = middle + 1;
+      else high = middle;
+    }
+    ends[low] = { x, y, earlier: ends[low - 1] };
+  }
+  const matches = [];
+  for (let match = ends.at(-1); match; match = match.earlier) matches.push([match.x, match.y]);
+  return matches.reverse();
+}
+
+/** Return the runs of a shortest edit script, or null if finding one takes too long. */
 function shortestPath(before, after, maxEdits) {
+  if (!before.length || !after.length) return [];
   const furthest = new Map([[1, { x: 0, runs: null }]]); // by diagonal, which is x - y
   let steps = 0;
   for (let edits = 0; edits <= maxEdits && steps < MAX_STEPS; edits++) {
@@ -126,5 +182,5 @@ function shortestPath(before, after, maxEdits) {
       furthest.set(diagonal, { x, runs });
     }
   }
-  return [];
+  return null;
 }

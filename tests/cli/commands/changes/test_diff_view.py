@@ -5,7 +5,7 @@ import random
 import pytest
 
 from anchor.cli.commands.read_write.watch import _format_text
-from anchor.cli.planned_writes.excerpts import describe_values
+from anchor.cli.planned_writes.excerpts import describe_values, diff_lines
 from anchor.cli.terminal.line_diff import hunks
 from anchor.cli.terminal.value_diff import value_lines
 from anchor.client import Change, Entry
@@ -122,3 +122,18 @@ def test_a_large_value_shows_only_its_changed_lines():
     new = [line if number % 2 else "x" for number, line in enumerate(old)]
     (hunk,) = hunks(old, new)
     assert [list(edit.old) for edit in hunk] == [[number] for number in range(0, 10_000, 2)]
+
+
+@pytest.mark.parametrize("separator", [",", " ", "\n"])
+@pytest.mark.parametrize("seed", range(scaled(5)))
+def test_a_plan_shows_each_of_many_edits_to_a_long_value(seed, separator):
+    rng = random.Random(seed)
+    old = [f"10.{number // 200}.{number % 200}.0/24" for number in range(rng.choice([400, 2000]))]
+    new = list(old)
+    for at in sorted(rng.sample(range(len(old)), 30), reverse=True):
+        new[at : at + 1] = rng.choice([[], [f"0.0.0.0/{at}"], [f"0.0.0.0/{at}", old[at]]])
+    values = (separator.join(each).encode() for each in (old, new))
+    lines = ["".join(text for text, _ in each) for each in diff_lines(*values, is_whole=False)]
+    for sign, changed in (("-", {*old} - {*new}), ("+", {*new} - {*old})):
+        signed = [line.lstrip()[1:] for line in lines if line.lstrip().startswith(sign)]
+        assert changed <= set(" ".join(signed).replace(",", " ").split())

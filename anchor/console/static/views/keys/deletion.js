@@ -45,7 +45,7 @@ export function confirmDeletion(key, entry, { wrote }) {
     }
     const explanation = `This key was changed at revision ${current.mod_revision}, after you ` +
       `saw it. ${nothingSentence("deleted")}`;
-    const diff = diffView(base.bytes, current.bytes, ["You saw", "Stored now"]);
+    const diff = diffView(entry.bytes, current.bytes, ["You saw", "Stored now"]);
     const consent = checkbox("Delete the new version", { required: true });
     conflict.replaceChildren(notice("bad", explanation), diff, consent);
     patch(effects, consequences([{ ...current, key }]));

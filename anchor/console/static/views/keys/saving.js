@@ -30,7 +30,7 @@ const WAS_SAVED = "The earlier attempt was saved. These changes come on top of i
  * @property {object|null} base The stored Entry. The key is written only over this version.
  * @property {Uint8Array|null} bytes The value to store, or null to delete the key.
  * @property {Uint8Array} initial The value before the user typed anything.
- * @property {object|null} [seen] After a conflict, the `base` that the user had seen.
+ * @property {object|null} [seen] After conflicts, the `base` before the first of them.
  * @property {object} [expiry] An `expiryField`. With it, even an unchanged value is written.
  */
 
@@ -110,7 +110,9 @@ export function saveDialog(options, { user, wrote }) {
     const current = await unlessCancelled(Promise.all(inDoubt.map(({ key }) => readKey(key))));
     const stored = inDoubt.filter(({ key, bytes, base }, index) => {
       if (!isNewer(current[index], base) || !holds(current[index], bytes)) return false;
-      for (const row of rows().filter((each) => each.key === key)) row.base = current[index];
+      for (const row of rows().filter((each) => each.key === key)) {
+        Object.assign(row, { base: current[index], seen: undefined });
+      }
       return true;
     });
     const wasSaved = stored.length === inDoubt.length;
@@ -191,7 +193,9 @@ function isNewer(current, base) {
 /** Base a Change on the current Entry. Return whether that is another version. */
 function rebase(change, current) {
   if (!isNewer(current, change.base)) return false;
-  [change.seen, change.base] = [change.base, current];
+  // After several conflicts, the user's text still lacks the changes of all of them.
+  const seen = hasConflict(change) ? change.seen : change.base;
+  [change.seen, change.base] = [seen || current ? seen : undefined, current];
   change.expiry?.rebase(current);
   return true;
 }
