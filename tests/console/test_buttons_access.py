@@ -71,6 +71,11 @@ def test_a_user_and_its_tokens_are_created(tabs, node):
     press(page, "Create user")
     press(dialog(page, "Make buttons-new an administrator?"), "Cancel")
     page.get_by_label("Administrator", exact=True).uncheck()
+    fill_rule(page, "All keys", "", write=True)
+    press(page, "Create user")
+    question = dialog(page, "Change the access of buttons-new?")
+    expect(lines(question, "Gains")).to_have_text(["Read all keys", "Write all keys"])
+    press(question, "Cancel")
     fill_rule(page, "Prefix", "buttons/")
     press(page, "Create user")
     assert request_as(node, take_token(page, "buttons-new"), "GET", "/kv/buttons/none") == 404

@@ -219,6 +219,21 @@ def test_a_conflict_shows_all_changes_since_the_editor_was_opened(tabs, node):
     expect(theirs).to_have_text(["first", "second"])
 
 
+def test_a_copy_is_reviewed_again_if_its_source_has_changed(tabs, node):
+    put_values(node, "moved/a/", {"fixed": "typo", "gone": "v"})
+    page = tabs.open(node, "keys?prefix=moved/a/&compare=moved/b/")
+    page.get_by_label("Tick all except secrets").check()
+    press(page, "Copy 2 keys to moved/b/")
+    transact(node, {"put": "moved/a/fixed", "value": "right"}, {"delete": "moved/a/gone"})
+    press(page, "Copy to moved/b/")
+    review = page.get_by_role("dialog")
+    expect(review).to_contain_text("has changed: moved/a/fixed, moved/a/gone (now left out).")
+    expect(review.locator("ins")).to_have_text(["right"])
+    assert values_of(node, "moved/b/") == {}
+    submit(page, "Copy to moved/b/")
+    assert values_of(node, "moved/b/") == {"fixed": "right"}
+
+
 def test_a_save_outlasts_a_change_of_leader(tabs, cluster):
     save_while_the_leader_changes(tabs.blank(*cluster.nodes), cluster, "failover/")
 

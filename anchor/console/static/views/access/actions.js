@@ -45,7 +45,9 @@ export class Actions {
       if (await unlessCancelled(findUser(name))) {
         throw new InputError(`the user ${name} already exists; choose another name`);
       }
-      return !grant.admin || confirmEffect(name, planOf(NO_PERMISSIONS, grant).effect);
+      const hasAllKeys = [...grant.read, ...grant.write].some(({ prefix }) => prefix === "");
+      if (!grant.admin && !hasAllKeys) return true;
+      return confirmEffect(name, planOf(NO_PERMISSIONS, grant).effect);
     };
     const write = async () => {
       if (withToken.control.checked) created = await post(userPath(name, "/tokens"), grant);

@@ -31,7 +31,8 @@ export function openUndo(revision, filter, { user, onUndo }) {
   const [preview, message] = [h(".stack", loadingState("Checking the keys…")), messageField(title)];
   const status = h(".outcome");
   const states = () => plan.steps.map((step) => step.state).join();
-  let [plan, previewed] = [null, null];
+  const revisions = []; // that the undo has written
+  let [plan, previewed, total] = [null, null, 0];
 
   function draw(remark) {
     const obstacle = findObstacle(plan, filter, user);
@@ -71,11 +72,14 @@ export function openUndo(revision, filter, { user, onUndo }) {
         await unlessCancelled(checkConflicts(plan, signal));
         return showRest(written);
       }
+      revisions.push(result.revision);
       written += result.results.length;
+      total += result.results.length;
       for (const step of batch) step.state = "done";
       onUndo();
     }
-    toast(`Changed ${plural(written, "key")} at revision ${result.revision}`);
+    const noun = revisions.length > 1 ? "revisions" : "revision";
+    toast(`Changed ${plural(total, "key")} at ${noun} ${revisions.join(", ")}`);
     return true;
   }
 

@@ -54,6 +54,8 @@ export function exceededLimit(changes) {
  * @param {object} options
  * @param {function(): Change[]} options.rows Those that would do nothing are left out.
  * @param {function(Change[]): string[]} [options.warnings] Returns what the user must confirm.
+ * @param {function(Change[]): Promise<string|null>} [options.refresh] Runs before a save. If it
+ *     updates the Changes, it returns the reason, and the review starts again.
  * @param {object} [options.editor] The step before the review. It has an `element`, `read()`, which
  *     updates the rows or throws an InputError, `resume(change, position)` and `isUnsaved()`.
  *     The review waits for its promise `ready`, if it has one.
@@ -134,7 +136,10 @@ export function saveDialog(options, { user, wrote }) {
     }
     const confirmed = review;
     await unlessCancelled(confirmed.checked);
-    return review === confirmed && form.reportValidity() && save(unlessCancelled);
+    if (review !== confirmed || !form.reportValidity()) return false;
+    const reason = options.refresh && await unlessCancelled(options.refresh(changes()));
+    if (reason) startReview(notice("bad", `${reason} ${nothingSentence("saved")}`));
+    return review === confirmed && save(unlessCancelled);
   }
 
   async function save(unlessCancelled) {

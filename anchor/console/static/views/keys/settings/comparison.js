@@ -8,9 +8,10 @@ import { table } from "../../../components/table.js";
 import { h } from "../../../lib/dom.js";
 import { plural } from "../../../lib/format.js";
 import { bytesOf, spell } from "../../../lib/keys.js";
+import { isSame } from "../../../lib/values.js";
 import { exceededLimit, saveDialog } from "../saving.js";
 import { isAbridged, nameLink, valueCell } from "./cells.js";
-import { clashes, compare, matches } from "./listing.js";
+import { clashes, compare, loadListing, matches } from "./listing.js";
 
 const STATES = {
   different: ["Differs", "warn"],
@@ -53,6 +54,7 @@ export function comparisonTable(redraw, ticks) {
         start: "review",
         rows: () => copies,
         warnings: (sent) => clashes(target, sent),
+        refresh: (sent) => followSource(sent, source.prefix, target.prefix),
         onSaved: () => ticks.clear(),
       }, context);
     };
@@ -88,6 +90,24 @@ export function comparisonTable(redraw, ticks) {
         table({ label: "Comparison", columns, rows, key: (row) => row.name, rowProps }),
     };
   };
+}
+
+/**
+ * Give each Change the value that its source has now, and return a notice if one had another.
+ * A copy never turns into a deletion, or the reverse. Such a Change is dropped.
+ */
+async function followSource(changes, sourcePrefix, targetPrefix) {
+  const { entries } = await loadListing(sourcePrefix);
+  const outdated = [];
+  for (const change of changes) {
+    const name = change.key.slice(targetPrefix.length);
+    const from = entries.get(name);
+    const isCopy = Boolean(change.bytes && from && !from.fixed);
+    if (isCopy ? isSame(from.bytes, change.bytes) : !change.bytes && !from) continue;
+    change.bytes = change.initial = isCopy ? from.bytes : change.base?.bytes ?? null;
+    outdated.push(spell(sourcePrefix + name) + (isCopy ? "" : " (now left out)"));
+  }
+  return outdated.length ? `The source has changed: ${outdated.join(", ")}.` : null;
 }
 
 function summarize(rows) {
