@@ -159,6 +159,16 @@ def test_a_token_shows_its_last_use_and_its_watches(tabs, secure_cluster):
             expect(rows.filter(has_text=used["id"])).to_contain_text(held)
     expect(rows.filter(has_text=idle["id"])).to_contain_text("Not used since")
 
+    def after_a_restart(route):
+        listing = route.fetch().json()
+        for token in (token for user in listing["users"] for token in user["tokens"]):
+            token["usage"]["known_since"] = (token["usage"]["last_used"] or 0) + 1
+        route.fulfill(json=listing)
+
+    page.route(re.compile(r"/users\?usage"), after_a_restart)
+    earlier = "from 127.0.0.1, or later, but not since"
+    expect(rows.filter(has_text=used["id"])).to_contain_text(earlier)
+
     def without_a_member(route):
         listing = route.fetch().json()
         for token in (token for user in listing["users"] for token in user["tokens"]):

@@ -215,3 +215,15 @@ def test_it_shows_when_a_restore_last_succeeded(tabs, tmp_path):
         figure = region(page, "Health").locator(".stat").filter(has_text="Restore check")
         expect(figure).to_contain_text(re.compile("just now|ago"))
         page.close()
+
+
+def test_the_chart_dates_only_a_change_of_leader_that_it_has_seen(tabs, cluster):
+    markers = """async (samples) => {
+      const { plot } = await import("/ui/views/cluster/plot.js");
+      const chart = { series: [], formatAxis: String, minTop: 1 };
+      const [, area] = plot(chart, samples, { start: 0, end: 100_000 });
+      return [...area.querySelectorAll(".plot-marker")].map((each) => each.textContent);
+    }"""
+    leaders = {0: "a", 1: None, 60: "b", 61: None, 62: "c"}
+    samples = [{"time": 1000 * second, "leader": leader} for second, leader in leaders.items()]
+    assert tabs.open(cluster.nodes[0], "locks").evaluate(markers, samples) == ["c leads"]

@@ -176,3 +176,10 @@ def test_a_restricted_user_sees_its_locks_and_sessions_only(tabs, secure_cluster
     sessions = page.get_by_role("table", name="Sessions")
     expect(sessions).to_contain_text(own)
     expect(sessions).not_to_contain_text(shared)
+
+
+def test_a_user_who_may_not_read_a_lock_is_not_told_that_none_is_held(tabs, secure_cluster):
+    node = secure_cluster.nodes[0]
+    token = post(node, "/users/lockless/tokens", {"read": [{"prefix": "lockless/"}]})["token"]
+    page = tabs.open(node, "locks", token=token)
+    expect(page.get_by_text("You may not read all keys, so locks may be missing")).to_be_visible()

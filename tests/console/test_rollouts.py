@@ -155,7 +155,7 @@ def test_the_history_hides_the_records_of_a_rollout_but_no_similar_keys(
         next(ticks)
     client.delete("quiet/nightly.ticks")
     client.put("quiet/last", "")
-    keys = ["quiet/last", "quiet/app/mode", "quiet/app/mode", *reversed(similar)]
+    keys = ["quiet/last", "quiet/nightly.ticks", *2 * ["quiet/app/mode"], *reversed(similar)]
     page = tabs.open(node, "history?prefix=quiet/")
     for each in (live, page):
         expect(each.locator(".history-key .truncate")).to_have_text(keys)
@@ -183,3 +183,11 @@ def test_the_history_is_paged_across_many_hidden_records(tabs, cluster, client):
 
     page = tabs.open(node, f"history?key={status}")
     expect(page.locator(".history-key .truncate")).to_have_text([status])
+
+
+def test_the_history_of_the_usual_prefix_shows_its_records(tabs, cluster, client):
+    status = "rollouts/asked/hosts/web1:/a"
+    client.put(status, encode(Status("web1:/a")))
+    client.delete(status)
+    page = tabs.open(cluster.nodes[0], "history?prefix=rollouts/asked/")
+    expect(page.locator(".history-key .truncate")).to_have_text([status, status])

@@ -92,6 +92,8 @@ def test_long_histories_and_large_revisions_are_paged(tabs, node):
     expect(entries.last).to_contain_text("paged/1101")
     press(page, "Older changes")
     expect(entries.first).to_contain_text("paged/1100")
+    page.get_by_label("Key prefix").fill("paged/1199")  # A new search starts at the newest change.
+    expect(entries).to_have_count(2)
 
     dialog = start_undo(page, revision)
     expect(dialog.locator("code")).to_have_text(
@@ -167,6 +169,7 @@ def test_undo_never_overwrites_a_later_change(tabs, node):
     page.route("**/txn", write_first)
     press(dialog, "Change 1 key")
     expect(dialog.get_by_role("listitem")).to_contain_text("clash/awritten at")
+    expect(dialog).to_contain_text("The change was not undone.")
     assert value_of(node, "clash/a") == b"at the last moment"
 
 

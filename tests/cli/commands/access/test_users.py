@@ -12,6 +12,7 @@ from subprocess import CompletedProcess
 
 import pytest
 
+from anchor.cli.commands.access.users import _format_last_use
 from tests.support.api.serving import serving
 from tests.support.cli.processes import COMMAND, environment, run
 from tests.support.security.issuers import FakeIssuer
@@ -250,3 +251,10 @@ def test_an_issuer_is_added_used_and_removed(anchor, tmp_path):
     assert anchor("put", "ops/k", "v", token=bob).returncode == 0
     assert anchor("issuer", "remove", "corp").returncode == 0
     assert anchor("put", "ops/k", "v", token=bob).returncode == 1
+
+
+def test_a_use_before_the_restart_of_a_member_keeps_its_time_and_address():
+    usage = {"last_used": 60, "address": "10.0.0.7", "known_since": 120}
+    assert _format_last_use(usage) == (
+        "1970-01-01T00:01:00Z from 10.0.0.7, or later, but not since 1970-01-01T00:02:00Z"
+    )

@@ -73,9 +73,10 @@ function expiry({ expires }) {
 }
 
 function lastUse({ last_used: used, address, known_since: since }) {
-  if (since && (used ?? 0) < since) return ["Not used since ", timestamp(1000 * since)];
-  if (!used) return "Last use unknown";
-  return ["Used ", timestamp(1000 * used, formatAgo), ` from ${address}`, !since && ", or later"];
+  if (!used) return since ? ["Not used since ", timestamp(1000 * since)] : "Last use unknown";
+  const seen = ["Used ", timestamp(1000 * used, formatAgo), ` from ${address}`];
+  if (!since) return [seen, ", or later"];
+  return used < since ? [seen, ", or later, but not since ", timestamp(1000 * since)] : seen;
 }
 
 /** Return the lines on a token's use. */

@@ -81,7 +81,9 @@ function outages(samples, x) {
 function leaderChanges(samples, x) {
   const led = samples.filter((sample) => sample.leader);
   const changes = led.filter((sample, index) => index && sample.leader !== led[index - 1].leader);
-  return changes.map(({ time, leader }, index) => {
+  // A change during a gap has no known time. The events have it.
+  const isSeen = (sample) => sample.time - samples[samples.indexOf(sample) - 1].time <= MAX_GAP_MS;
+  return changes.filter(isSeen).map(({ time, leader }, index) => {
     const style = { left: `${(100 * x(time)) / SIZE}%`, "--row": index % LABEL_ROWS };
     const props = { style, class: x(time) < SIZE / 3 && "early" };
     return h(".plot-marker", props, h("span", `${leader} leads`));

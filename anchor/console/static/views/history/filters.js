@@ -6,6 +6,7 @@ import { bytesOf, parseSpelling } from "../../lib/keys.js";
 
 const TYPING_MS = 250;
 const TYPES = { "": "All changes", put: "Writes", delete: "Deletions", expire: "Expiries" };
+const RECORD_PREFIX = /^(rollouts|jobs)\//; // a search below it is one for the records
 const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/;
 
 /**
@@ -27,8 +28,8 @@ export function parseFilter(params) {
   const scope = name ? { [isExact ? "key" : "prefix"]: bytesOf(name) } : {};
   const [text, type, until] = ["text", "type", "until"].map((each) => params.get(each) ?? "");
   const hidesExpiring = params.get("expiring") === "false";
-  const hidesRollouts = !isExact && params.get("rollouts") !== "true";
-  const point = withZone(until.trim()) || null;
+  const hidesRollouts = !isExact && !RECORD_PREFIX.test(name) && params.get("rollouts") !== "true";
+  const point = params.get("older") || withZone(until.trim()) || null;
   return { name, isExact, scope, text, type, hidesExpiring, hidesRollouts, until: point };
 }
 

@@ -1,7 +1,7 @@
 // The History view: a timeline of revisions, beside what the selected one changed.
 //
 // Its parameters are `revision`, and the filters `key` or `prefix`, `text`, `type`, `until`,
-// `expiring` and `rollouts`.
+// `expiring` and `rollouts`. `older` is the revision at which a later page starts.
 
 import { button } from "../../components/controls.js";
 import { emptyState } from "../../components/states.js";
@@ -18,7 +18,8 @@ export function mount(root, context) {
   const list = h("section.card.history-timeline", { "aria-label": "Timeline" });
   const detail = h("section.card.history-detail", { "aria-label": "Revision" });
   const [timeline, pane] = [slot(signal), slot(signal)];
-  const filters = filterBar((changes) => go({ ...changes, revision: "" }, { replace: true }));
+  const filters = filterBar((changes) =>
+    go({ ...changes, revision: "", older: "" }, { replace: true }));
 
   function go(changes, options) {
     context.setParams(changes, options);
@@ -49,7 +50,7 @@ export function mount(root, context) {
     }
     const pause = () => navigate({ until: timeline.part.newestRevision() });
     patch(context.actions, filter.until
-      ? button("Follow live", { icon: "play", onclick: () => navigate({ until: "" }) })
+      ? button("Follow live", { icon: "play", onclick: () => navigate({ until: "", older: "" }) })
       : button("Pause", { icon: "clock", onclick: pause }));
   }
 

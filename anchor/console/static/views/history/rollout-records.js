@@ -22,6 +22,7 @@ export function recordDetector(signal) {
   const [rollouts, checked, jobs] = [new Set(), new Set(), new Map()];
   return async ({ key, key_encoding, type, revision }) => {
     const path = fromJson(key, key_encoding);
+    if (path.endsWith(".ticks") && type === "delete") return false; // only a person deletes it
     if (path.endsWith(".ticks") && !jobs.has(path) && jobs.size < MAX_LOOKUPS) {
       jobs.set(path, await isJobChange(path, revision, signal));
     }

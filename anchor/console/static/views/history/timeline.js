@@ -72,7 +72,7 @@ export function showTimeline(container, filter, { user, params, navigate, signal
         entry(each, { ...props, "aria-current": each.revision === selected ? "true" : null }),
       ];
     });
-    const onclick = () => navigate({ until: older });
+    const onclick = () => navigate({ older });
     const next = older !== null && button(items.length ? "Older changes" : "Search older changes",
       { onclick });
     const warning = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;

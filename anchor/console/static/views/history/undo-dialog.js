@@ -111,7 +111,11 @@ function findObstacle({ revision, steps, isTooLarge }, filter, user) {
     return [notice("info", text), command(line)];
   }
   const pending = steps.filter((step) => step.state === "pending");
-  if (!pending.length) return [notice("info", "There is nothing left to undo.")];
+  if (!pending.length) {
+    const { length } = steps.filter((step) => step.state === "conflict");
+    const part = length === steps.length ? "The change" : "That part of the change";
+    return [notice("info", length ? `${part} was not undone.` : "There is nothing left to undo.")];
+  }
   const denied = pending.find((step) => !user.mayWrite(bytesOf(step.key)));
   return denied ? [notice("bad", `You need write permission for ${spell(denied.key)}.`)] : null;
 }

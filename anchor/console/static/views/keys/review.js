@@ -71,7 +71,7 @@ export function conflictView({ key, seen, base }) {
     author.textContent = other?.author ? ` by ${other.author}` : "";
     message.textContent = other?.message ? ` Message: “${other.message}”` : "";
   }, (error) => error instanceof ApiError || reportError(error));
-  const verb = !base ? "deleted" : seen ? "changed" : "created";
+  const verb = !base ? "deleted" : seen ? "changed" : "last written";
   const revision = base ? ` at revision ${base.mod_revision}` : "";
   const expires = (entry) => (entry?.ends ? `with ${describeEnds(entry.ends)}` : "never");
   const expiry = base && expires(base) !== expires(seen) && ` It now expires ${expires(base)}.`;

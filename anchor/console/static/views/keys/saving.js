@@ -159,7 +159,9 @@ export function saveDialog(options, { user, wrote }) {
     const { length } = stale.filter(isChanged);
     if (stale.length && !length) return save(unlessCancelled); // the other changes were the same
     const keys = sent.length > 1 ? `${length} of these keys` : "this key";
-    startReview(notice("bad", `Someone else has changed ${keys}. ${nothingSentence("saved")} ` +
+    const isTaken = start === "create" && !writes[0].base;
+    const cause = isTaken ? "This key exists already." : `Someone else has changed ${keys}.`;
+    startReview(notice("bad", `${cause} ${nothingSentence("saved")} ` +
       "Your changes are kept. Check them, and save again."));
     return false;
   }

@@ -44,7 +44,7 @@ export function showLocks(root, context, signal) {
   function render({ locks, next, prefix, after }) {
     const links = pageLinks({ prefix }, { isFirst: !after, next: next && spell(next) });
     const state = { user: context.user, sessions, expanded: parameter("lock"), expand, remove };
-    return [locks.length ? lockTable(locks, state) : noLocks(prefix, after), links];
+    return [locks.length ? lockTable(locks, state) : noLocks(prefix, after, state), links];
   }
 
   function expand(name) {
@@ -77,11 +77,15 @@ function shownEntries({ holders, waiting }, count) {
   return [...holders.slice(0, count), ...waiting.slice(0, count)];
 }
 
-function noLocks(prefix, after) {
+function noLocks(prefix, after, { user }) {
   if (after) return emptyState({ icon: "lock", title: "No more locks" });
   if (prefix) {
     const text = `No lock that you may see starts with “${prefix}”.`;
     return emptyState({ icon: "search", title: "No matching locks", text });
+  }
+  if (!user.mayReadPrefix("")) {
+    const text = "You may not read all keys, so locks may be missing.";
+    return emptyState({ icon: "lock", title: "No locks that you may see", text });
   }
   const text = "Locks appear here with their queues. To try one, run:";
   const example = command("anchor.pyz lock jobs/nightly -- sleep 60");
