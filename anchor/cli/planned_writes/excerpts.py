@@ -19,6 +19,7 @@ _WHOLE_VALUE_LIMITS = 20, 4000
 """The lines and characters that are shown of a value that is created or deleted."""
 _EDIT_LIMITS = 400, 20_000
 """The same for a changed value, of which each line may be the one that matters."""
+_MAX_UNFOLDED_LENGTH = 400
 _CONTEXT_CHARACTERS = 40
 _INDENT = ("      ", Style.PLAIN)
 
@@ -48,7 +49,9 @@ def _is_short(value: bytes | None) -> bool:
 
 
 def _folded(line: Line) -> Line:
-    """Return a line of a diff without the middle of each long, unchanged part."""
+    """Return a line of a diff. A long one lacks the middle of each long, unchanged part."""
+    if sum(len(text) for text, _ in line) <= _MAX_UNFOLDED_LENGTH:
+        return line
     has_marks = len(line) > 1
     unchanged = {Style.REMOVED, Style.ADDED} if has_marks else {Style.PLAIN}
     parts: Line = []

@@ -93,9 +93,13 @@ def test_the_new_text_follows_from_a_dry_run(seed, preview):
 def test_a_question_shows_what_the_dry_run_shows_or_refers_to_it(seed, preview):
     for old, new in pairs(seed):
         whole = preview(old.encode(), new.encode())
-        *shown, last = preview(old.encode(), new.encode(), is_whole=False)
-        assert shown == whole[: len(shown)]
-        assert [*shown, last] == whole or last.endswith("not shown; --dry-run shows all")
+        shown = preview(old.encode(), new.encode(), is_whole=False)
+        if shown[-1].endswith("not shown; --dry-run shows all"):
+            shown.pop()
+            del whole[len(shown) :]
+        for line, complete in zip(shown, whole, strict=True):
+            parts = re.split(r" \[[\d,]+ unchanged\] ", line)
+            assert re.fullmatch(".+".join(map(re.escape, parts)), complete)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
