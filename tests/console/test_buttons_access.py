@@ -239,3 +239,25 @@ def test_a_load_test_writes_and_deletes_its_keys(tabs, node):
     page.route("**/bench", lambda route: route.abort())
     press(page, "Run the test")
     expect(page.get_by_text("How far the test got is unknown")).to_be_visible()
+
+
+def test_the_forms_name_their_fields_and_what_is_lost(tabs, node):
+    grant = {"read": [{"prefix": "named/"}], "label": "Nightly Export"}
+    identifier = post(node, "/users/buttons-named/tokens", grant)["id"]
+    page = tabs.open(node, "access?user=buttons-named")
+    for text in ("nightly exp", "no such label", identifier[:8]):
+        page.get_by_label("Search users").fill(text)
+        found = [] if text.startswith("no ") else ["buttons-named"]
+        expect(page.locator(".access-name")).to_have_text(found)
+
+    press(page, f"Revoke {identifier}")
+    described = re.compile("Nightly Export(Not used since|Last use unknown)")  # if a member is slow
+    expect(page.get_by_role("dialog")).to_contain_text(described)
+    submit(page, "Cancel")
+    press(page, "Delete user")
+    expect(lines(page.get_by_role("dialog"), "Loses")).to_have_text(["Read named/*"])
+    submit(page, "Cancel")
+    press(page, "New token")
+    page.get_by_label("Expires after").fill("3x")
+    press(page, "Create token")
+    expect(page.get_by_role("alert")).to_contain_text("“Expires after” is not a duration")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 from pathlib import Path
 
 import pytest
@@ -232,6 +233,28 @@ def test_a_copy_is_reviewed_again_if_its_source_has_changed(tabs, node):
     assert values_of(node, "moved/b/") == {}
     submit(page, "Copy to moved/b/")
     assert values_of(node, "moved/b/") == {"fixed": "right"}
+
+
+def test_unseen_characters_are_not_kept_and_errors_name_the_fields(tabs, node):
+    put(node, "unseen/k", "\ufeffold")
+    page = tabs.open(node, "keys?prefix=unseen/")
+    press(page, "Edit")
+    expect(page.get_by_text("starts with a byte order mark")).to_be_visible()
+    setting_field(page, "k").fill("new")
+    page.get_by_label("Message").fill("m" * 20_000)
+    press(page, "Review")
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("The message is too long")
+    page.get_by_label("Message").fill("")
+    submit(page, "Save")
+    assert value_of(node, "unseen/k") == b"new"
+
+    press(page, "Compare with…")
+    page.get_by_role("dialog").get_by_role("textbox").fill(" pasted/ ")
+    submit(page, "Compare")
+    expect(page.get_by_role("link", name="Swap the direction")).to_have_attribute(
+        "href", re.compile(r"prefix=pasted(/|%2F)&")
+    )
 
 
 def test_a_save_outlasts_a_change_of_leader(tabs, cluster):

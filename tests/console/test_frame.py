@@ -61,6 +61,9 @@ def test_every_view_fits_a_phone(tabs, secure_cluster):
         expect(page.locator(".view .card").first).to_be_visible()
         expect(page.locator(".view .loading")).to_have_count(0)
         assert_fits(page)
+    page.evaluate("document.documentElement.style.fontSize = '200%'")
+    last = page.get_by_role("navigation").get_by_role("link").last.bounding_box()
+    assert last["x"] + last["width"] <= page.viewport_size["width"]
 
 
 def luminance(page, token):

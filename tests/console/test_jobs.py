@@ -42,6 +42,7 @@ def test_the_table_follows_the_readable_jobs_with_problems_first(tabs, secure_cl
     runs = [f"on {MARKUP} exited with 3", "No host has started", "two runs in a row"]
     runs += ["1 min 30 s, exit code 0", "web2", "The run was interrupted"]
     expect(table.locator("td.grow")).to_contain_text(runs)
+    expect(table).not_to_contain_text("UTC")
     assert_fits(page)
     assert page.locator(".table-scroll").evaluate("box => box.scrollWidth <= box.clientWidth")
 

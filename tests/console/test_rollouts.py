@@ -160,9 +160,9 @@ def test_the_history_hides_the_records_of_a_rollout_but_no_similar_keys(
     for each in (live, page):
         expect(each.locator(".history-key .truncate")).to_have_text(keys)
 
-    page.get_by_label("Show rollouts and jobs").check()
+    page.get_by_label("Show rollouts, jobs and load tests").check()
     page.reload()
-    expect(page.get_by_label("Show rollouts and jobs")).to_be_checked()
+    expect(page.get_by_label("Show rollouts, jobs and load tests")).to_be_checked()
     for part in ("turn", "attempts", "proven"):
         record = re.compile(f"{name}/{part}/[0-9a-f]{{16}}")
         expect(page.locator(".history-key").filter(has_text=record).first).to_be_visible()
@@ -175,7 +175,7 @@ def test_the_history_is_paged_across_many_hidden_records(tabs, cluster, client):
     put_all(node, (f"noisy/fleet/attempts/{number:016x}" for number in range(10_000)))
     page = tabs.open(node, "history?prefix=noisy/")
     keys = page.locator(".history-key .truncate")
-    expect(page.get_by_text("The records of rollouts and jobs are hidden.")).to_be_visible()
+    expect(page.get_by_text("rollouts, jobs and load tests are hidden")).to_be_visible()
     press(page, "Search older changes")
     expect(keys).to_have_text([f"noisy/{number:03}" for number in range(100, 0, -1)])
     press(page, "Older changes")

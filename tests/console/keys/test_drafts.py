@@ -53,6 +53,19 @@ def test_a_draft_returns_after_a_login_and_overwrites_no_unseen_change(tabs, nod
     assert value_of(node, "drafts/drafter.yaml") == b"db: 1\ndb: 2"
 
 
+def test_a_new_login_removes_the_error_of_the_previous_one(tabs, node):
+    created = new_token(node, "denied", "drafts/")
+    page = tabs.open(node, "keys", token=created["token"])
+    press(page, "New key")
+    page.get_by_label("Key", exact=True).fill("denied")
+    press(page, "Create")
+    expect(page.get_by_text("You need read and write permission")).to_be_visible()
+    send(node, "DELETE", f"/tokens/{created['id']}")
+    expect(page.get_by_label("Token")).to_be_focused()
+    log_in(page, new_token(node, "denied", "drafts/")["token"])
+    expect(page.get_by_role("dialog")).not_to_contain_text("You need")
+
+
 def test_the_login_of_another_user_discards_a_draft(tabs, node):
     page = draft_until_logged_out(tabs, node, "leaver", "db: secret")
     for token in (node.token, new_token(node, "leaver", "drafts/")["token"]):

@@ -92,7 +92,7 @@ def test_an_edit_keeps_a_ttl_or_session_unless_told_otherwise(tabs, node):
     page.get_by_role("textbox", name="TTL", exact=True).fill("soon")
     press(page, "Review")
     press(page, "Save")
-    expect(page.get_by_role("alert")).to_contain_text("not a duration")
+    expect(page.get_by_role("alert")).to_contain_text("TTL is not a duration")
     page.get_by_role("combobox").select_option("never")
     submit(page, "Save")
     assert ends_of(node, "kept/ttl") == {}

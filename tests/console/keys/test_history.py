@@ -246,3 +246,24 @@ def test_the_timeline_says_where_an_incomplete_history_begins(tabs, tmp_path):
             for text in (shown, f"The history begins at revision {last} (", "--archive"):
                 expect(timeline).to_contain_text(text)
         page.close()
+
+
+def test_the_keys_of_a_load_test_are_hidden_unless_they_are_searched_for(tabs, node):
+    key = "loaded/anchor-bench-0123456789ab/7"
+    put_all(node, ["loaded/k", key])
+    page = tabs.open(node, "history?prefix=loaded/")
+    expect(page.locator(".history-key .truncate")).to_have_text(["loaded/k"])
+    page.get_by_label("Key prefix").fill("loaded/anchor-bench-")
+    expect(page.locator(".history-key .truncate")).to_have_text([key])
+
+
+def test_a_view_that_failed_during_an_earlier_outage_is_loaded_again(tabs, node):
+    put(node, "recover/later")
+    page = tabs.blank(node)
+    page.route("**/views/history/index.js", lambda route: route.abort())
+    with page.expect_event("requestfailed", lambda request: "history/index" in request.url):
+        page.goto(f"{origin(node)}/ui/#/locks")
+    page.unroute_all()
+    go(page, "history")
+    expect(page.locator(".history-entry").first).to_contain_text("recover/later")
+    assert "views/history/index.js" in tabs.problems.pop()

@@ -161,6 +161,7 @@ export function showDialogsOf(user) {
       if (userName) element.close();
     } else if (element.open && !element.isConnected) {
       element.open = false; // Its removal has left it open, but no longer modal.
+      element.querySelector(".dialog-failure").replaceChildren(); // it was for the ended login
       document.body.append(element);
       element.showModal();
     }

@@ -13,7 +13,9 @@ export function messageField(value = "") {
 /** Return the error of a conditional transaction in the terms of a form. */
 export function explainFailure(error) {
   if (!(error instanceof ApiError)) return error;
-  const reason = error.problem.reason ?? error.message;
+  const reason = error.status === 431 // The message is the only header that a user can enlarge.
+    ? "the message is too long"
+    : (error.problem.reason ?? error.message).replace(/\bttl is\b/, "the TTL is");
   const details = {
     none: reason,
     unknown: `${reason}. ${IN_DOUBT}; it is safe to try again`,

@@ -48,7 +48,7 @@ export class Router {
     }
     previous?.controller.abort();
     this.#mounted = { name, controller: new AbortController(), listener: null };
-    this.#mount(this.#mounted);
+    this.#mount(this.#mounted, Boolean(previous));
     this.#onNavigate();
     if (previous && previous.name !== name) {
       scrollTo(0, 0);
@@ -56,7 +56,7 @@ export class Router {
     }
   }
 
-  async #mount(mounted) {
+  async #mount(mounted, wasPreloaded) {
     const view = VIEWS.find(({ name }) => name === mounted.name);
     const title = view?.heading ?? view?.title ?? "Not found";
     const actions = h(".row.view-actions");
@@ -75,7 +75,7 @@ export class Router {
     } catch (error) {
       root.replaceChildren(notLoaded());
       reportError(error);
-      reloadAfterOutage(signal);
+      reloadAfterOutage(signal, wasPreloaded);
     }
     preloadViews();
   }
@@ -106,9 +106,12 @@ function forbidden() {
   return emptyState({ icon: "lock", title: "Permission needed", text });
 }
 
-/** A browser does not fetch a module again that has failed, until the page is reloaded. */
-function reloadAfterOutage(signal) {
-  let wasDown = false;
+/**
+ * A browser does not fetch a module again that has failed, until the page is reloaded. The outage
+ * may be over if the view `wasPreloaded`. The first view of a page never was, so this cannot loop.
+ */
+function reloadAfterOutage(signal, wasPreloaded) {
+  let wasDown = wasPreloaded;
   const check = () => getJson("/whoami", { signal }).then(() => wasDown && location.reload());
   poll(check, { intervalMs: 1000, signal, onError: () => (wasDown = true) });
 }

@@ -9,8 +9,9 @@ import { toast } from "../../components/toast.js";
 import { getJson, request, requestJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
+import { usageLines } from "./details.js";
 import { permissionsEditor } from "./editor.js";
-import { confirmEffect, planOf } from "./effect.js";
+import { confirmEffect, lostWith, planOf } from "./effect.js";
 import { NO_PERMISSIONS } from "./grants.js";
 import { writeDialog } from "./write-dialog.js";
 
@@ -100,7 +101,12 @@ export class Actions {
       json = { label: label.value.trim() || undefined, ttl: parseLifetime(ttl.value) };
       known = (await unlessCancelled(getJson(userPath(name)))).tokens.map(({ id }) => id);
     };
-    const write = async () => (created = await post(userPath(name, "/tokens"), json));
+    const write = async () => {
+      created = await post(userPath(name, "/tokens"), json).catch((error) => {
+        error.message = error.message.replace('"ttl"', "“Expires after”");
+        throw error;
+      });
+    };
     const wasMade = async () => {
       created = (await findUser(name))?.tokens.find(({ id }) => !known.includes(id));
       return Boolean(created);
@@ -119,8 +125,9 @@ export class Actions {
   }
 
   /** Revoke a token, which may be the one that this tab uses. */
-  async revokeToken({ name }, id, isInUse) {
+  async revokeToken({ name }, { id, label, usage }, isInUse) {
     const body = [
+      h("div", label && h("strong.wrap", label), usageLines(usage)),
       h("p", `Clients that use this token of ${name} lose access at once. This cannot be undone.`),
       isInUse && notice("warn", "You are logged in with this token, and will be logged out."),
     ];
@@ -130,10 +137,13 @@ export class Actions {
   }
 
   /** Delete a user with its tokens. */
-  async deleteUser({ name, tokens }) {
+  async deleteUser(user) {
+    const { name, tokens, roles } = user;
     const revoked = tokens.length ? `, and revokes its ${plural(tokens.length, "token")}` : "";
     const body = [
       h("p", `This removes the user's permissions${revoked}. It cannot be undone.`),
+      lostWith(user),
+      roles.length > 0 && h("p", `It loses ${plural(roles.length, "role")}: ${roles.join(", ")}.`),
       name.includes(":") && h("p", "If this is an issuer's user, the name is blocked, so that " +
         "its groups give it no access either."),
       h("p", "The user's keys remain, except those that expire with its sessions."),

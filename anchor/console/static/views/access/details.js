@@ -80,7 +80,7 @@ function lastUse({ last_used: used, address, known_since: since }) {
 }
 
 /** Return the lines on a token's use. */
-function usageLines(usage) {
+export function usageLines(usage) {
   const { watches, watch_addresses: addresses, known_since: since } = usage;
   const held = () => `${since ? "" : "at least "}${plural(watches, "watch", "watches")}`;
   return [
@@ -92,11 +92,11 @@ function usageLines(usage) {
 function tokensCard(user, tokenId, actions, silent) {
   const onclick = () => actions.createToken(user);
   const create = button("New token", { icon: "plus", small: true, onclick });
-  const revoke = ({ id }) =>
+  const revoke = ({ id, label, usage }) =>
     button("Revoke", {
       small: true,
       "aria-label": `Revoke ${id}`,
-      onclick: () => actions.revokeToken(user, id, id === tokenId),
+      onclick: () => actions.revokeToken(user, { id, label, usage }, id === tokenId),
     });
   const name = ({ id, label, usage }) => [
     h(".row", h("code", id), label, id === tokenId && badge("this login", "info")),

@@ -50,6 +50,11 @@ export function confirmEffect(name, { gained, lost, kept }, isSelf) {
   return confirm({ title, body, confirmLabel });
 }
 
+/** Return the list of the permissions that a user has itself, and loses with its deletion. */
+export function lostWith(user) {
+  return section("Loses", outermost(entriesOf(user)), () => "");
+}
+
 function entriesOf(permissions, role) {
   const { admin, state, compact } = permissions;
   const general = { ...ALL_KEYS, admin, state: admin || state, compact: admin || compact };

@@ -6,7 +6,7 @@ import { bytesOf, parseSpelling } from "../../lib/keys.js";
 
 const TYPING_MS = 250;
 const TYPES = { "": "All changes", put: "Writes", delete: "Deletions", expire: "Expiries" };
-const RECORD_PREFIX = /^(rollouts|jobs)\//; // a search below it is one for the records
+const RECORD_PREFIX = /^(rollouts|jobs)\/|anchor-bench-/; // a search there is one for the records
 const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/;
 
 /**
@@ -17,7 +17,7 @@ const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?$/
  * @property {string} text To be found in the author or the message.
  * @property {string} type
  * @property {boolean} hidesExpiring Whether keys with a TTL or lease are left out.
- * @property {boolean} hidesRollouts Whether the records of rollouts and jobs are left out.
+ * @property {boolean} hidesRollouts Whether to leave out records of rollouts, jobs and load tests.
  * @property {string|null} until A point in history.
  */
 
@@ -51,7 +51,7 @@ export function filterBar(onChange) {
   const search = searchInput("Key prefix", { oninput });
   const toggle = checkbox("Exact key", { onchange: report });
   const hiding = checkbox("Hide expiring keys", { onchange: report });
-  const records = checkbox("Show rollouts and jobs", { onchange: report });
+  const records = checkbox("Show rollouts, jobs and load tests", { onchange: report });
   const [name, exact, hide] = [search, toggle, hiding].map((each) => each.querySelector("input"));
   const text = labelled("Author or message", { oninput });
   const until = labelled("Until", {

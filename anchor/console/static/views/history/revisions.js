@@ -9,6 +9,7 @@ const PAGE_CHANGES = 200;
 const FILTERED_PAGE_CHANGES = 1000; // the node does not filter by author, message or type
 const [MAX_PAGES, MAX_SEARCH_PAGES] = [10, 30]; // that have changes
 const SAMPLE_KEYS = 2;
+const BENCH_KEY = /anchor-bench-[0-9a-f]{12}\/\d+$/;
 
 /**
  * @typedef {object} Revision Has `revision`, `time`, `author` and `message`, and these:
@@ -19,7 +20,7 @@ const SAMPLE_KEYS = 2;
 /**
  * Return the newest matching `revisions` after `since`, the revision `until` which was read, and
  * the revision at which to continue with `older` ones, or null. `hasHidden` is whether records of
- * rollouts were left out.
+ * rollouts, jobs or load tests were left out.
  *
  * @param {object} filter Has a `scope` for /history, and optionally `until`, `text` and `type`.
  */
@@ -46,7 +47,9 @@ export async function readRevisions(filter, since, signal) {
       }
       oldestCount++;
       if (!matches(change, filter)) continue;
-      if (filter.hidesRollouts && (await isRecord(change))) result.hasHidden = true;
+      const isHidden =
+        filter.hidesRollouts && (BENCH_KEY.test(change.key) || await isRecord(change));
+      if (isHidden) result.hasHidden = true;
       else add(result.revisions, change);
     }
     if (page.next === null) return result;

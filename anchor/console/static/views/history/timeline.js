@@ -76,7 +76,7 @@ export function showTimeline(container, filter, { user, params, navigate, signal
     const next = older !== null && button(items.length ? "Older changes" : "Search older changes",
       { onclick });
     const warning = failure?.status > 0 && `Not up to date. ${sentence(failure.message)}`;
-    const hidden = hasHidden ? "The records of rollouts and jobs are hidden." : "";
+    const hidden = hasHidden ? "The records of rollouts, jobs and load tests are hidden." : "";
     const end = `${hidden} ${start}`.trim();
     patch(scroller, warning && h(".history-warning", { key: "warning" }, notice("warn", warning)),
       items.length ? items : nothingFound(filter, older, next, end),

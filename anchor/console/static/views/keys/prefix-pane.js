@@ -104,11 +104,11 @@ function comparisonHref(source, target) {
 }
 
 async function askForOther(prefix) {
-  const control = input({ class: "mono", required: true, autofocus: true });
+  const control = input({ class: "mono", required: true, pattern: ".*\\S.*", autofocus: true });
   const body = field("Compare with", control,
     `Another prefix. You can then copy keys from ${spell(prefix)} to it.`);
   if (!await dialog({ title: `Compare ${spell(prefix)}`, body, confirmLabel: "Compare" })) return;
-  const other = parseSpelling(control.value);
+  const other = parseSpelling(control.value.trim());
   const lacksSeparator = prefix.endsWith(SEPARATOR) && !other.endsWith(SEPARATOR);
   location.hash = comparisonHref(prefix, lacksSeparator ? other + SEPARATOR : other);
 }

@@ -6,7 +6,7 @@ import { emptyState, live } from "../../components/states.js";
 import { table } from "../../components/table.js";
 import { printable } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
-import { formatDuration, sentence } from "../../lib/format.js";
+import { formatDuration, formatTime, sentence } from "../../lib/format.js";
 import { bytesOf, parseSpelling, spell } from "../../lib/keys.js";
 import { href } from "../../lib/links.js";
 import { restingSearch } from "../../lib/search.js";
@@ -15,6 +15,7 @@ import { loadJobs } from "./requests.js";
 const RELOAD_MS = 2000; // a job becomes overdue without a write, so a watch would not report it
 const MAX_JOBS = 200; // that are shown; the filter finds the others
 const USUAL_PREFIX = "jobs/";
+const UTC_TIME = /(\d{4}-\d\d-\d\d) ([\d:]{8}) UTC/g;
 const TONES = { running: "info", ok: "good" };
 const COLUMNS = [
   { label: "Job", cell: nameOf },
@@ -72,11 +73,17 @@ function runsOf({ problem, note, running, last }) {
     return h("div", "Started at ", timestamp(start), ` on ${printable(host)}.`);
   });
   return [
-    problem && h("div", h("strong", sentence(printable(problem)))),
-    note && h("div", sentence(printable(note))),
+    problem && h("div", h("strong", inLocalTime(problem))),
+    note && h("div", inLocalTime(note)),
     current,
     last && lastRun(last),
   ];
+}
+
+/** The node's sentences have times in UTC, and the rest of the row has local ones. */
+function inLocalTime(text) {
+  const toLocal = (_, date, clock) => formatTime(`${date}T${clock}Z`);
+  return sentence(printable(text).replace(UTC_TIME, toLocal));
 }
 
 function lastRun({ host, start, end, exit_code: code }) {

@@ -3,6 +3,7 @@
 import { button, input } from "../../../components/controls.js";
 import { dialog } from "../../../components/dialog.js";
 import { badge } from "../../../components/display.js";
+import { commonEnds } from "../../../lib/diff.js";
 import { h, patch } from "../../../lib/dom.js";
 import { bytesOf, parseSpelling, spell } from "../../../lib/keys.js";
 import { isEncrypted } from "../../../lib/values.js";
@@ -89,6 +90,8 @@ export class Row {
     if (!this.bytes) return h(".settings-value", badge("Removed", "bad"));
     if (!draft) return valueCell(describe(this.bytes));
     const oninput = ({ currentTarget }) => {
+      // The byte order mark belongs to the old value, so it goes with the last of its text.
+      draft.hasBom &&= commonEnds(draft.text, currentTarget.value).some(Boolean);
       draft.text = currentTarget.value;
       this.bytes = fromDraft(draft);
       this.#draw();
@@ -99,6 +102,7 @@ export class Row {
         onkeydown: submitOnEnter, rows: Math.min(6, draft.text.split("\n").length),
         placeholder: "empty", spellcheck: "false", autocapitalize: "off" }),
       hint && h("p.field-hint", hint),
+      draft.hasBom && h("p.field-hint", "The value starts with a byte order mark."),
     ];
   }
 
