@@ -154,6 +154,26 @@ def test_a_key_that_changes_between_two_batches_is_kept(tabs, node):
     assert list(values_of(node, "bin/batches/").values()) == ["v"] * 129 + ["newer"]
 
 
+def test_a_resumed_undo_checks_its_keys_together_and_names_its_revisions(tabs, node):
+    keys = [f"bin/resumed/{number:03}" for number in range(200)]
+    put_all(node, keys)
+    revision = transact(node, {"delete": "bin/resumed/", "prefix": True})
+    put(node, keys[0], "replaced by the next write")
+    transact(node, *({"put": key, "value": "v"} for key in keys[:60]))
+    latest = put(node, keys[1], "newer")
+    page = tabs.open(node, f"history?revision={revision}")
+    expect_toast = record_toasts(page)
+    asked = []
+    page.on("request", lambda request: "/history?key=" in request.url and asked.append(request))
+    press(page, "Undo…")
+    expect(page.get_by_role("dialog")).to_contain_text("earlier state: 59 keys")
+    page.get_by_label("Undo only the other keys").check()
+    submit(page, "Change 140 keys")
+    expect_toast(f"Changed 140 keys at revisions {latest + 1}, {latest + 2}")
+    assert not asked
+    assert list(values_of(node, "bin/resumed/").values()) == ["v", "newer"] + ["v"] * 198
+
+
 def test_an_undo_offers_the_unchanged_keys_and_leads_to_the_changed_one(tabs, node):
     put_values(node, "bin/some/", {"a": "1", "b": "2"})
     revision = transact(node, {"delete": "bin/some/", "prefix": True})

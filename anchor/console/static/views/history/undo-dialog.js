@@ -9,7 +9,7 @@ import { errorState, loadingState } from "../../components/states.js";
 import { toast } from "../../components/toast.js";
 import { messageField } from "../../components/writing.js";
 import { reloader } from "../../lib/changes.js";
-import { h } from "../../lib/dom.js";
+import { h, patch } from "../../lib/dom.js";
 import { nothingWas } from "../../lib/effects.js";
 import { formatTime, plural } from "../../lib/format.js";
 import { bytesOf, endpointsFlag, shellWord, spell } from "../../lib/keys.js";
@@ -95,8 +95,11 @@ export function openUndo(revision, filter, { user, onUndo }) {
   const submit = preview.closest("form").querySelector("[type=submit]");
   setReady(false);
   const onError = (error) => preview.replaceChildren(errorState(error, loader.now));
+  const showProgress = (left) => // The other requests go on after one has failed.
+    preview.querySelector(".loading") &&
+      patch(preview, loadingState(`Checking the keys… ${plural(left, "key")} left`));
   const loader = reloader(async () => {
-    plan = await planUndo(revision, filter.scope, signal);
+    plan = await planUndo(revision, filter.scope, signal, showProgress);
     draw();
   }, { signal, onError });
 }

@@ -12,6 +12,7 @@ const BATCH_BYTES = (3 << 20) - 128; // the limits of one transaction, less its 
 const STEP_BYTES = 40;
 const MAX_PAGES = 20;
 const PARALLEL_REQUESTS = 3;
+const KEYS_PER_PAGE = 50; // for fewer keys, a page of history with values is not worth it
 
 /**
  * @typedef {object} Step Returns a key from `after` to `before`. Both are JSON entries, or null.
@@ -24,8 +25,9 @@ const PARALLEL_REQUESTS = 3;
  * Return the `steps`, the numbers of expiring keys `skipped`, of `schedules` and of the records of
  * `rollouts` and of instances' `states`, and whether the plan `isRestricted` to the readable keys
  * or `isTooLarge` for the console. `scope` has `key`, `prefix` or neither.
+ * `onProgress` is that of `checkConflicts`.
  */
-export async function planUndo(revision, scope, signal) {
+export async function planUndo(revision, scope, signal, onProgress) {
   const counts = { skipped: 0, schedules: 0, rollouts: 0, states: 0 };
   const plan = { revision, steps: [], ...counts, isRestricted: false, isTooLarge: false };
   const query = { ...scope, from: revision - 1, to: revision, readable: true };
@@ -55,22 +57,54 @@ export async function planUndo(revision, scope, signal) {
       if (plan.steps.length > MAX_KEYS) return { ...plan, isTooLarge: true };
     }
   }
-  await checkConflicts(plan, signal);
+  await checkConflicts(plan, signal, onProgress);
   return plan;
 }
 
-/** Set the state of each step from the changes that were made after the revision. */
-export async function checkConflicts({ revision, steps }, signal) {
-  const unchecked = await possiblyChanged(steps, revision, signal);
+/**
+ * Set the state of each step from the changes that were made after the revision.
+ * While keys are checked one by one, `onProgress` gets the number that is left.
+ */
+export async function checkConflicts({ revision, steps }, signal, onProgress) {
+  const candidates = await possiblyChanged(steps, revision, signal);
+  const unchecked = await checkTogether(candidates, revision, signal);
   const check = async () => {
     for (let step = unchecked.pop(); step; step = unchecked.pop()) {
+      onProgress?.(unchecked.length + 1);
       const change = await lastChange(step.key, revision, signal);
-      if (!change) continue;
-      step.state = isRestored(step, change) ? "done" : "conflict";
-      step.later = { ...change, value: undefined, previous: undefined };
+      if (change) setLater(step, change);
     }
   };
   await Promise.all(Array.from({ length: PARALLEL_REQUESTS }, check));
+}
+
+function setLater(step, change) {
+  step.state = isRestored(step, change) ? "done" : "conflict";
+  step.later = { ...change, value: undefined, previous: undefined };
+}
+
+/** Check many steps against the newest changes of their prefix. Return those that remain. */
+async function checkTogether(steps, since, signal) {
+  const unchecked = new Map(steps.map((step) => [step.key, step]));
+  const query = { ...historyOf(steps, since), order: "desc", values: true };
+  for (let pages = 1; pages * KEYS_PER_PAGE <= unchecked.size; pages++) {
+    const { changes, next } = await getJson("/history", { query, signal });
+    for (const change of changes) {
+      const key = fromJson(change.key, change.key_encoding);
+      if (unchecked.has(key)) setLater(unchecked.get(key), change);
+      unchecked.delete(key);
+    }
+    if (next === null) return [];
+    query.after = next;
+  }
+  return [...unchecked.values()];
+}
+
+/** Return the query for the later changes to the common prefix of the steps. */
+function historyOf(steps, since) {
+  let prefix = steps[0]?.key ?? "";
+  while (!steps.every(({ key }) => key.startsWith(prefix))) prefix = prefix.slice(0, -1);
+  return { prefix: bytesOf(prefix), since, readable: true };
 }
 
 /** Divide the steps that have no conflict into batches, each of which fits into a transaction. */
@@ -121,10 +155,7 @@ function isRestored({ before }, change) {
 
 /** One page of the history of the keys' common prefix usually saves a request for each key. */
 async function possiblyChanged(steps, since, signal) {
-  let prefix = steps[0]?.key ?? "";
-  while (!steps.every(({ key }) => key.startsWith(prefix))) prefix = prefix.slice(0, -1);
-  const query = { prefix: bytesOf(prefix), since, readable: true };
-  const { changes, next } = await getJson("/history", { query, signal });
+  const { changes, next } = await getJson("/history", { query: historyOf(steps, since), signal });
   const changed = new Set(changes.map((change) => fromJson(change.key, change.key_encoding)));
   return steps.filter(({ key }) => next !== null || changed.has(key));
 }
