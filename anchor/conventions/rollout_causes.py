@@ -1,4 +1,4 @@
-"""Finds the change that has stopped a rollout, and the steps that repair it.
+"""Finds the change that has stopped a rollout, and the steps that end a failure or a pause.
 
 ``rollout`` and the dashboard apply these rules through a client, and ``GET /rollouts`` to a node's
 own state. Each supplies a ``History``, and gets the errors of its reads.
@@ -10,7 +10,18 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from anchor.conventions.rollouts import BROKEN, CURRENT, NEVER, Attempt, Status, Version, agree
+from anchor.conventions.rollouts import (
+    BROKEN,
+    CURRENT,
+    GOES_FIRST,
+    NEVER,
+    UNHEALTHY,
+    Attempt,
+    Status,
+    Version,
+    agree,
+    describe_pause,
+)
 from anchor.conventions.text import printable
 
 if TYPE_CHECKING:
@@ -18,6 +29,28 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
 MAX_WRITES = 20  # that a cause lists; each takes a search of the history
+
+_AUTOMATIC_RETRY = (
+    "The crashes may have another cause, so one host will try the change again, up to three times: "
+    "after about 1, 10 and 60 minutes. If the change is good, retry once the crashes have ended."
+)
+_SEVERAL_CHANGES = "To find the bad write, undo all of them, and apply them one at a time."
+_BROKEN_HOST = "A broken host fails with good keys too. Repair it, or stop it."
+_UNHEALTHY_HOST = (
+    "An unhealthy host has failed its check twice in a row. Repair its server, and the rollout "
+    "continues after 5 passed checks."
+)
+_ABSENT_HOST = (
+    "If that host was killed, check whether it ran out of memory. The pause ends after at most 10 "
+    "minutes, or when a host that has only lost contact is back."
+)
+_CRASH = (
+    "The pause ends once no server has crashed for 5 to 10 minutes, or for up to 20 if the "
+    "previous keys crash too. In that case, look for another cause, such as a database that is "
+    "down, and repair or stop a host that keeps crashing."
+)
+_FIRST_HOST = "A host that has failed with the last change goes first. Wait for it, or stop it."
+_BAD_CHANGE = "If the change is the cause of the pause, undo or correct it."
 
 
 class _Change(Protocol):
@@ -169,8 +202,16 @@ class Snapshot(NamedTuple):
         host = printable(obstacle.host)
         if obstacle.attempt:
             yield Step(log_hint(host))
-        if 0 < self.failures.get(obstacle.attempt, Attempt()).until < NEVER:
-            yield Step("The crashes may have another cause, so one host will try the change again.")
+        if not obstacle.prefixes:  # Only a running host reports them.
+            yield Step(
+                f"{host} is not running. If you have replaced it, or changed the command of exec, "
+                "its failure stays until you retry or change the keys."
+            )
+        retry_time = self.failures.get(obstacle.attempt, Attempt()).until  # only after crashes
+        if 0 < retry_time < NEVER:
+            yield Step(_AUTOMATIC_RETRY)
+        if retry_time and cause and len(cause.writes) > 1:
+            yield Step(_SEVERAL_CHANGES)
         if obstacle.state == BROKEN:
             yield Step(
                 f"{host} is broken: it fails with its previous keys too. Repair it, or stop it and "
@@ -183,7 +224,35 @@ class Snapshot(NamedTuple):
         if cause:
             yield from _revert_steps(cause)
         if obstacle.attempt:
-            yield Step("To try again:", Command(command_words("rollout", name, "--retry")))
+            yield Step("To try again:", _retry_command(name))
+
+    def waiting_steps(self, name: str) -> Iterator[Step]:
+        """Yield what an operator can do if the rollout ``name`` has not failed, but is held up."""
+        if any(each.state == BROKEN for each in self.hosts):
+            yield Step(_BROKEN_HOST)
+        unhealthy = {each.process for each in self.hosts if each.state == UNHEALTHY}
+        # A record outlives its keys, so it counts only if a host gives it as its reason.
+        timed = [
+            each
+            for each in self.failures.values()
+            if each.is_pause and each.id not in unhealthy and describe_pause(each) in self.pauses
+        ]
+        if unhealthy:
+            yield Step(_UNHEALTHY_HOST)
+        if any(each.is_health_pause for each in timed):
+            yield Step(_ABSENT_HOST)
+        if any(not each.is_health_pause for each in timed):
+            yield Step(_CRASH)
+        if any(reason.endswith(GOES_FIRST) for reason in self.pauses):
+            yield Step(_FIRST_HOST)
+        if unhealthy or timed:
+            yield Step(_BAD_CHANGE)
+        if timed:
+            yield Step("To continue at once:", _retry_command(name))
+
+
+def _retry_command(name: str) -> Command:
+    return Command(command_words("rollout", name, "--retry"))
 
 
 def log_hint(host: str) -> str:

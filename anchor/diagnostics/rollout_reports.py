@@ -64,6 +64,8 @@ def _describe(found: LocalRollouts, root: bytes, history: LocalHistory) -> dict[
                 "truncated": cause.is_truncated,
                 "prefixes": cause.prefixes,
             }
+    else:
+        steps = [*snapshot.waiting_steps(name)]
     with suppress(UnreadableError):  # The hosts' own revisions are nearly always the same.
         hosts = [*snapshot.with_last_changes(history)]
     return {

@@ -46,7 +46,8 @@ _ROLLOUT = record(
         "pauses": array(text(), "What delays the current keys."),
         "change": nullable(_CHANGE),
         "steps": array(
-            record({"text": text(), "command": nullable(_COMMAND)}), "Advice after a failure."
+            record({"text": text(), "command": nullable(_COMMAND)}),
+            "Advice on a failure or a pause.",
         ),
     }
 )
@@ -65,7 +66,7 @@ PATHS = {
         "get": common.operation(
             "listRollouts",
             "List rollouts with the states of their hosts. A failed one names the change and the "
-            "commands that take it back. Records that the caller may not read are omitted.",
+            "commands that roll it back. Records that the caller may not read are omitted.",
             {
                 200: common.response(
                     "The rollouts, ordered by name.", content(_ROLLOUTS), "X-Consistency"

@@ -126,9 +126,9 @@ def _read_rollout(client: Client, name: str) -> Row:
     with if_available():
         survey = Survey(internal.with_consistency(client, CONSISTENCY), root)
         hosts = survey.read()
-        obstacle = survey.snapshot.obstacle
+        snapshot, obstacle = survey.snapshot, survey.snapshot.obstacle
         cause = survey.cause_of(obstacle) if obstacle else None
-        steps = survey.snapshot.steps(name, obstacle, cause) if obstacle else ()
+        steps = snapshot.steps(name, obstacle, cause) if obstacle else snapshot.waiting_steps(name)
         advice = tuple(_advice(cause, steps, client.endpoints[0]))
         row = rollout_row(name, hosts, cause)._replace(advice=advice)
     return row  # noqa: RET504 - the block may be left early

@@ -67,7 +67,7 @@ def test_the_stop_of_a_liveness_probe_fails_a_change_that_hangs(host, stop_at):
 @pytest.mark.parametrize("host", [300], indirect=True)
 def test_a_hang_late_in_the_trial_fails_the_change_too(host):
     host.change()
-    with pytest.raises(DeliveryError, match="not healthy when exec was stopped"):
+    with pytest.raises(DeliveryError, match=r"not healthy when exec was stopped.*liveness"):
         host.change((0, 100), stop_at=120)
 
 

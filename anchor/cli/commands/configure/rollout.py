@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.cli.parse.subcommands import CommandLine
     from anchor.client import Client
-    from anchor.conventions.rollout_causes import Command, Step
+    from anchor.conventions.rollout_causes import Command, Snapshot, Step
     from anchor.conventions.rollouts import Status
 
 _POLL_SECONDS = 0.25
@@ -77,7 +77,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
         write_json(result | {"pauses": snapshot.pauses})
     else:
         _write_table([row | {"revision": row["revision"] or None} for row in rows])
-        _note_pauses(snapshot.pauses)
+        _note_pauses(plan, snapshot)
     if vanished:
         print_note(f"warning: {_some_of(vanished)} stopped or lost contact during the wait")
 
@@ -148,9 +148,12 @@ def _write_table(rows: Sequence[Mapping[str, object]]) -> None:
         write(os.fsencode(table(headings, [[*row.values()] for row in rows])))
 
 
-def _note_pauses(reasons: Sequence[str]) -> None:
-    for reason in reasons[:_MAX_NAMED_HOSTS]:
+def _note_pauses(plan: RunSubcommand, snapshot: Snapshot) -> None:
+    for reason in snapshot.pauses[:_MAX_NAMED_HOSTS]:
         print_note(printable(reason))
+    if not snapshot.obstacle:  # A failure has its own advice.
+        for step in snapshot.waiting_steps(plan.operands[0]):
+            print_note(_step_text(plan, step))
 
 
 def _some_of(hosts: Sequence[str]) -> str:
@@ -232,8 +235,8 @@ SUBCOMMANDS = {
         "that reports to NAME, with the revision of its "
         "keys' last change, its state and its last error. The states are current, waiting, "
         "applying, failed, held (by another host's failure), unhealthy (it no longer passes its "
-        "check) and broken (it fails with good keys too). It gives the reason for a pause. "
-        "After a failure, it names the change and the command that takes it back. Without "
+        "check) and broken (it fails with good keys too). It explains a pause, and how to end it. "
+        "After a failure, it names the change and the command that rolls it back. Without "
         "NAME, it lists the rollouts below rollouts/. Needs read access to NAME/ and to the hosts' "
         "prefixes.",
         examples=(

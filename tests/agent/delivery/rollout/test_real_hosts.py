@@ -82,7 +82,8 @@ def test_a_pause_is_no_failure_and_any_host_ends_it(fleet):
     fleet.put("two")
     eventually("the pause", lambda: "pauses" in read_hosts(fleet.client, fleet.root)[0].error)
     note = "the rollout pauses, because a server has crashed on gone\n"
-    assert (eventually("the reason", lambda: fleet.rollout()[2]), fleet.values()) == (note, ["one"])
+    printed = eventually("the reason", lambda: fleet.rollout()[2])
+    assert (printed.startswith(f"{note}The pause ends once"), fleet.values()) == (True, ["one"])
     fleet.client.put(key, encode(replace(pause, until=1)))
     assert (fleet.wait(), fleet.client.get(key)) == (0, None)
 

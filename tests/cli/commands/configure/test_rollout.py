@@ -10,7 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from anchor.agent.delivery.rollout import survey
+from anchor.agent.delivery import probation
+from anchor.agent.delivery.rollout import health, survey
 from anchor.agent.delivery.rollout.fleet import Presence
 from anchor.agent.delivery.source import read_input
 from anchor.cli.commands import dispatch
@@ -20,7 +21,15 @@ from anchor.cli.parse.actions import UsageErrors
 from anchor.cli.remote.routes import fetch
 from anchor.client import Client
 from anchor.conventions.rollout_causes import MAX_WRITES
-from anchor.conventions.rollouts import Attempt, Probation, Status, Version, encode, proven_key
+from anchor.conventions.rollouts import (
+    Attempt,
+    Probation,
+    Status,
+    Version,
+    describe_pause,
+    encode,
+    proven_key,
+)
 from anchor.tui.model.services import read_overview
 from tests.support.cluster.processes import running_cluster
 
@@ -379,3 +388,88 @@ def test_going_back_into_a_rollout_revives_nothing(anchor, records, command, is_
     result = anchor(command, *words[command], *["--yes"] * (command != "import"))
     assert (result.code, "locks or rollouts" in result.err) == (0, True)
     assert (list(client.items(records.root)), client.get(records.app + ordinary)) == (before, b"{}")
+
+
+def advice_of(anchor, records):
+    """Return what ``rollout`` prints below its table. The other views must give the same advice."""
+    assert_served_alike(anchor, records)
+    text = anchor("rollout", records.name).err
+    (served,) = fetch(records.client, "/rollouts", name=records.name)["rollouts"]
+    (row,) = (each for each in read_overview(records.client).rows if each.name == records.name)
+    assert served["steps"]
+    assert [each for each in served["steps"] if each["text"] not in row.advice] == []
+    return text
+
+
+def wait_because_of(records, obstacle):
+    status = Status("b", "waiting", 1, describe_pause(obstacle), records.keys().digests)
+    records.write("hosts/b", status)
+
+
+CRASH = Attempt(ID, "a", error="crashed", is_pause=True, until=2**40)
+VANISHED = replace(CRASH, process=ID, error=health.VANISHED)
+SHORTEST = probation.PROBATION_SECONDS // 60
+LONGEST = SHORTEST + probation.MAX_UPTIME_SECONDS // 60
+AFTER_TIE = LONGEST + probation.COMPARISON_SECONDS[-1] // 60
+
+
+@pytest.mark.parametrize(
+    ("pause", "advice", "other"),
+    [
+        (CRASH, f"for {SHORTEST} to {LONGEST} minutes, or for up to {AFTER_TIE} if", "memory"),
+        (VANISHED, f"memory. The pause ends after at most {health.PAUSE_SECONDS // 60} m", "crash"),
+    ],
+)
+def test_a_pause_says_when_it_ends_and_how_to_end_it(anchor, records, pause, advice, other):
+    records.write(f"attempts/{ID}", pause)
+    wait_because_of(records, pause)
+    text = advice_of(anchor, records)
+    assert (advice in text, other in text, "undo or correct" in text) == (True, False, True)
+    assert anchor("rollout", records.name, "--json").err == ""
+    (command,) = re.findall("To continue at once: anchor.pyz (.*)", text)
+    assert anchor(*shlex.split(command)).err == f"cleared 1 failure\n{describe_pause(pause)}\n"
+
+
+def test_a_pause_for_which_no_host_waits_gets_no_advice(anchor, records):
+    records.write(f"attempts/{ID}", CRASH)
+    records.status("b", "current")
+    assert anchor("rollout", records.name).err == ""
+
+
+def test_an_unhealthy_host_needs_a_repair_and_no_retry(anchor, records):
+    pause = replace(VANISHED, error="it is down")
+    status = Status("a", "unhealthy", 1, pause.error, records.keys().digests, process=ID)
+    records.write(f"attempts/{ID}", pause)
+    records.write("hosts/a", status)
+    wait_because_of(records, pause)
+    text = advice_of(anchor, records)
+    assert f"Repair its server, and the rollout continues after {health.RISE} passed" in text
+    assert ("undo or correct" in text, "--retry" in text) == (True, False)
+
+
+def test_a_host_that_goes_first_and_a_broken_host_may_be_stopped(anchor, records):
+    wait_because_of(records, Attempt(host="a"))
+    assert advice_of(anchor, records).endswith("Wait for it, or stop it.\n")
+    records.status("c", "broken")
+    assert "fails with good keys too. Repair it, or stop it." in advice_of(anchor, records)
+
+
+def test_crashes_get_the_times_of_the_retries_and_advice_on_several_writes(anchor, records):
+    def crash():
+        records.put("bad")
+        records.attempt(error="crashed", until=2**40)
+        records.status("a", "failed", ID)
+        return advice_of(anchor, records)
+
+    text = crash()
+    assert "{}, {} and {} minutes".format(*(each // 60 for each in probation.RETRY_SECONDS)) in text
+    assert "one at a time" not in text
+    assert "one at a time" in crash()
+
+
+def test_the_failure_of_a_host_that_is_gone_needs_a_retry(anchor, records):
+    records.put("bad")
+    records.fail()
+    assert "is not running" not in advice_of(anchor, records)
+    records.client.delete(f"{records.name}/hosts/a")
+    assert "a is not running. If you have replaced it" in advice_of(anchor, records)
