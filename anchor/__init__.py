@@ -1,9 +1,10 @@
 """anchor: a strongly consistent key-value store on Raft.
 
-Programs import only the two public packages. Each package's docstring says where to start reading.
+Programs import only the public packages. Each package's docstring says where to start reading.
 
 Public:
     client       the Python clients, blocking and asyncio
+    documents    the types of the JSON documents that a node serves
     testing      nodes as child processes, and the pytest plugin
 
 Tools:

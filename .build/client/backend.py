@@ -24,7 +24,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE / "main" if (HERE / "PKG-INFO").exists() else HERE.parent.parent
 # The installed files, below anchor/. The last lines are what the client shares with the server.
 PATTERNS = (
-    *("__init__.py", "py.typed", "client/**/*.py", "testing/**/*.py"),
+    *("__init__.py", "py.typed", "client/**/*.py", "documents/*.py", "testing/**/*.py"),
     *("conventions/*.py", "settings.py", "system/__init__.py", "system/fsync.py"),
     *("security/__init__.py", "security/names.py", "security/tokens.py"),
 )

@@ -6,7 +6,7 @@ describes a cluster: the consensus core has its own rules, and does not use it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from anchor.conventions.text import joined
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
 OK, UNKNOWN = "ok", "unknown"
-PENDING = "pending"
+PENDING: Final = "pending"
 """The state of a witness that was requested, but is not in the configuration yet."""
 
 _PROBLEMS = {

@@ -7,26 +7,27 @@ respond is no leader for the clients of this node, so a failure shows before the
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.conventions.quorum import combine_witness, count_quorum, parse_witness
 from anchor.conventions.text import counted, joined
-from anchor.node.inspection import UNREACHABLE, missing_members
+from anchor.node.inspection import UNREACHABLE, documents_of, missing_members
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from anchor.conventions.quorum import Quorum, WitnessStatus
-    from anchor.node.inspection import Document, Report
+    from anchor.documents.members import Member, Members
+    from anchor.documents.status import Cluster, ClusterMember, ClusterWitness, Health, Status
+    from anchor.node.inspection import Report
 
 MAX_HEALTHY_LAG = 1000  # log entries
 _NOT_SERVING = frozenset({"joining", "removed"})
-_WITNESS_FIELDS = ("location", "votes", "state", "error", "degraded", "holders", "waiting_for")
 
 
-def describe_cluster(local: Mapping[str, Any], reports: Sequence[Report]) -> dict[str, object]:
+def describe_cluster(local: Members, reports: Sequence[Report]) -> Cluster:
     """Return the body of ``GET /cluster``. ``local`` is this node's ``GET /members``."""
-    statuses = {each.member_id: each.document for each in reports if each.document is not None}
+    statuses: dict[str, Status] = documents_of(reports)
     responded = {each.member_id for each in reports if each.error != UNREACHABLE}
     term = max([local["term"], *(status["term"] for status in statuses.values())])
     leader_id = _leader_id(statuses, responded, term)
@@ -47,7 +48,7 @@ def describe_cluster(local: Mapping[str, Any], reports: Sequence[Report]) -> dic
     health, summary = _verdict(
         leader_id, len(members), problems, quorum, witness if witness and witness.matters else None
     )
-    return {
+    cluster: Cluster = {
         "node_id": local["node_id"],
         "cluster_id": local["cluster_id"],
         "leader_id": leader_id,
@@ -58,21 +59,30 @@ def describe_cluster(local: Mapping[str, Any], reports: Sequence[Report]) -> dic
         "voters_up": quorum.up,
         "quorum": quorum.needed,
         "fault_tolerance": max(0, quorum.spare),
-        **({"witness": _describe_witness(witness)} if witness else {}),
         "members": members,
         "missing": missing_members(reports),
     }
+    if witness:
+        cluster["witness"] = _describe_witness(witness)
+    return cluster
 
 
-def _describe_witness(witness: WitnessStatus) -> dict[str, object]:
-    fields = {name: getattr(witness, name) for name in _WITNESS_FIELDS}
-    return fields | {"error": witness.error or None}
+def _describe_witness(witness: WitnessStatus) -> ClusterWitness:
+    return {
+        "location": witness.location,
+        "votes": witness.votes,
+        "state": witness.state,
+        "error": witness.error or None,
+        "degraded": witness.degraded,
+        "holders": list(witness.holders),
+        "waiting_for": list(witness.waiting_for),
+    }
 
 
-def _leader_id(statuses: Mapping[str, Document], responded: set[str], term: int) -> str | None:
+def _leader_id(statuses: Mapping[str, Status], responded: set[str], term: int) -> str | None:
     """Return the leader of the term, if it responded and does not deny being the leader."""
     for status in statuses.values():
-        leader_id: str = status["leader_id"]
+        leader_id = status["leader_id"]
         if status["term"] == term and leader_id in responded:
             own = statuses.get(leader_id)
             if own is None or own["leader_id"] == leader_id:
@@ -81,18 +91,22 @@ def _leader_id(statuses: Mapping[str, Document], responded: set[str], term: int)
 
 
 def _describe_member(
-    member: Mapping[str, Any], status: Document | None, leader: Document | None, *, responded: bool
-) -> Document:
+    member: Member, status: Status | None, leader: Status | None, *, responded: bool
+) -> ClusterMember:
     member_id, lag, is_up = member["id"], None, responded
     if leader is not None:
-        peer = {each["id"]: each for each in leader["peers"]}.get(member_id, {})
-        is_up = responded or peer.get("connected", False)
+        peer = next((each for each in leader["peers"] if each["id"] == member_id), None)
+        is_connected = peer is not None and peer["connected"]
+        is_up = responded or is_connected
         if leader["node_id"] == member_id:
             lag = 0
-        elif peer.get("connected") or peer.get("match_index"):  # or the leader never reached it
+        elif is_connected or (peer and peer["match_index"]):  # or the leader never reached it
             lag = leader["replication_lag"].get(member_id)
     return {
-        **{name: member[name] for name in ("id", "address", "http_address", "voter")},
+        "id": member["id"],
+        "address": member["address"],
+        "http_address": member["http_address"],
+        "voter": member["voter"],
         "up": is_up,
         "role": (status or member)["role"] if is_up else None,
         "lag": lag,
@@ -100,17 +114,17 @@ def _describe_member(
     }
 
 
-def _problem(member: Document, cut_off: set[str]) -> str:
+def _problem(member: ClusterMember, cut_off: set[str]) -> str:
     """Return a clause about the member's most severe problem, or "" if it has none."""
-    disk = member["status"]["disk"] if member["status"] else {}
+    status = member["status"]
     conditions = {
         "is down": not member["up"],
         "was removed": member["role"] == "removed",
         "is joining": member["role"] == "joining",
         "is cut off from the leader": member["id"] in cut_off,
-        "cannot commit writes": "commit_stall" in (member["status"] or {}),
-        "is over its quota": disk.get("over_quota"),
-        "is out of disk space": disk.get("full"),
+        "cannot commit writes": status and status.get("commit_stall"),
+        "is over its quota": status and status["disk"].get("over_quota"),
+        "is out of disk space": status and status["disk"].get("full"),
         "is catching up": (member["lag"] or 0) > MAX_HEALTHY_LAG,
     }
     return next((f"{member['id']} {text}" for text, applies in conditions.items() if applies), "")
@@ -122,7 +136,7 @@ def _verdict(
     problems: list[str],
     quorum: Quorum,
     witness: WitnessStatus | None,
-) -> tuple[str, str]:
+) -> tuple[Health, str]:
     """Return the health and one sentence about it. ``witness`` is None unless it matters."""
     voters, up, _, spare = quorum
     if not voters:

@@ -59,7 +59,7 @@ class Reporter:
         fsync_seconds = self._fsync_seconds()
         witness_check.join()
         configuration = node.raft.configuration
-        status, errors = node.status(), internal_errors.error_log.recent()
+        status, errors = dict(node.status()), internal_errors.error_log.recent()
         del status["backup"]  # it can quote the output of --backup-then
         return {
             "status": status,

@@ -16,7 +16,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import gevent
 from gevent.lock import BoundedSemaphore
@@ -33,6 +33,7 @@ from anchor.transport import (
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from anchor.documents.common import MemberError, MissingMember
     from anchor.raft import Raft
     from anchor.transport import Transport
 
@@ -46,7 +47,9 @@ MAX_CALLS_PER_TOPIC = 4
 _LOST_MEMBER_SECONDS = 0.25
 _HANDSHAKE_ROUND_TRIPS = 4
 
-UNREACHABLE, UNSUPPORTED, FAILED = "unreachable", "unsupported", "failed"
+UNREACHABLE: Final = "unreachable"
+UNSUPPORTED: Final = "unsupported"
+FAILED: Final = "failed"
 _TOO_OLD = "it runs an older version of anchor, which lacks this report; upgrade it"
 
 Document = dict[str, Any]
@@ -63,16 +66,21 @@ class Report(NamedTuple):
 
     member_id: str
     document: Document | None
-    error: str = ""
+    error: MemberError | Literal[""] = ""
     detail: str = ""
     sent_at: float = 0.0
     round_trip_seconds: float = 0.0
 
 
-def missing_members(reports: Iterable[Report]) -> list[dict[str, str]]:
+def documents_of(reports: Iterable[Report]) -> dict[str, Any]:
+    """Return the documents by member. Their type is what the topic's function returns."""
+    return {each.member_id: each.document for each in reports if each.document is not None}
+
+
+def missing_members(reports: Iterable[Report]) -> list[MissingMember]:
     """Return the ``missing`` field of a response: the members without a document, and why."""
     return [
-        {"id": report.member_id, "error": report.error, "detail": report.detail}
+        {"id": report.member_id, "error": report.error or FAILED, "detail": report.detail}
         for report in reports
         if report.document is None
     ]
@@ -158,7 +166,8 @@ class Inspection:
             slots.release()
         timing = sent_at, time.monotonic() - started
         if response.error_code:
-            return Report(member_id, None, response.error_code, response.error_detail, *timing)
+            code: MemberError = UNSUPPORTED if response.error_code == UNSUPPORTED else FAILED
+            return Report(member_id, None, code, response.error_detail, *timing)
         if (document := _parse_object(response.document)) is None:
             return Report(member_id, None, FAILED, "its report is not a JSON object", *timing)
         return Report(member_id, document, "", "", *timing)
@@ -172,7 +181,7 @@ def _parse_object(text: bytes) -> Document | None:
     return content if isinstance(content, dict) else None
 
 
-def _explain(error: TransportError, seconds: float) -> tuple[str, str]:
+def _explain(error: TransportError, seconds: float) -> tuple[MemberError, str]:
     """Return the error code and the detail of a call that failed."""
     if isinstance(error, CallTimeout):
         return UNREACHABLE, _no_response(seconds)

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.backup.scheduled.host import BackupOptions
+    from anchor.documents.status import Witness
     from anchor.raft import Raft
 
 
@@ -20,7 +21,7 @@ def witness_status(
     pending_error: str = "",
     latency_seconds: float | None = None,
     write_error: str = "",
-) -> dict[str, object] | None:
+) -> Witness | None:
     """Return this node's view of the witness, or None if the cluster has and expects none."""
     configuration = raft.configuration
     if (witness := configuration.witness) is None:
@@ -42,7 +43,7 @@ def witness_status(
     }
 
 
-def _pending_status(location: str, error: str) -> dict[str, object]:
+def _pending_status(location: str, error: str) -> Witness:
     return {
         "location": location,
         "id": None,

@@ -171,7 +171,7 @@ class CommandRunner:
 
         consequences = removal_consequences(cluster, member_id)
         statuses = [member.status for member in cluster.members if member.status]
-        if any(status.certificate_days_left is not None for status in statuses):
+        if any(status.get("certificate_days_left") is not None for status in statuses):
             consequences.append(("Its certificate stays valid until you rotate the CA", Style.WARN))
         self._context.confirm(
             ConfirmDialog(f"Remove {member_id}?", consequences, member_id, remove)

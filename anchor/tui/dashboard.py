@@ -270,7 +270,7 @@ class Dashboard(ViewContext):
         clock = f"{report.clock:%H:%M:%S}"
         if report.is_paused:
             return [(f"paused at {clock}", Style.WARN), ("paused", Style.WARN)]
-        versions = {member.status.version for member in report.cluster.members if member.status}
+        versions = {member.status["version"] for member in report.cluster.members if member.status}
         version = f"anchor {versions.pop()}  " if len(versions) == 1 else ""
         return [(f"{version}{clock}", Style.FAINT), (clock, Style.FAINT)]
 

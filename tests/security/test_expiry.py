@@ -75,7 +75,7 @@ def test_a_ca_that_expires_first_is_reported(
         credentials = load(tmp_path, intermediate, [root], [intermediate])
     events = Events()
     certificate = CertificateMonitor(credentials, events)
-    assert certificate.status() == {"certificate_days_left": 2.0}
+    assert certificate.days_left == 2.0
     certificate.poll()
     file = tmp_path / ("ca.crt" if expiring == "root" else intermediate_file)
     (warning,) = events.after(0)

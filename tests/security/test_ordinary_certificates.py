@@ -113,7 +113,7 @@ def test_the_expiry_warning_names_the_file_of_either_port(ca, port):
     credentials = Credentials(given, "node1")
     monitor = CertificateMonitor(credentials, events)
     monitor.poll()
-    assert monitor.status() == {"certificate_days_left": 3.0}
+    assert monitor.days_left == 3.0
     (warning,) = events.after(0)
     assert f"copy it to {short.file};" in warning.message
     renewed = ca.issue("cp1", BOTH)

@@ -104,7 +104,7 @@ def rates(node_ids: list[str]) -> ClusterRates:
                 "writes": int(writes), "reads": int(reads), "write_ms": {"p50": 1.18, "p99": slow},
                 "read_ms": {"p50": 0.42, "p99": 1.1},
             }  # fmt: skip
-            cluster_rates.record(node_id, now, parse_status({"requests": requests}).requests)
+            cluster_rates.record(node_id, now, parse_status({"requests": requests})["requests"])
     return cluster_rates
 
 

@@ -7,13 +7,14 @@ from typing import TYPE_CHECKING
 from anchor.api.http.body import parse_object
 from anchor.api.http.responses import bad_request, json_response, ok, send
 from anchor.api.http.wsgi import read_json_body
-from anchor.node.inspection import missing_members
+from anchor.node.inspection import documents_of, missing_members
 from anchor.transport.requests import WitnessAction
 
 if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
+    from anchor.documents.status import Status, WitnessViews
     from anchor.node.store import Store
 
 CHECK_SECONDS = 3.5  # for each member's test write
@@ -23,13 +24,12 @@ def get_witness(store: Store, _req: falcon.Request, resp: falcon.Response) -> No
     """Return every member's view, because one may reach the witness and another not."""
     store.admin.inspection.collect("check witness", None, CHECK_SECONDS)
     reports = store.admin.inspection.collect("status")
-    members = [
-        {"id": report.member_id, "witness": report.document.get("witness")}
-        for report in reports
-        if report.document is not None
-    ]
-    own = store.admin.status().get("witness")
-    document = {"witness": own, "members": members, "missing": missing_members(reports)}
+    statuses: dict[str, Status] = documents_of(reports)
+    document: WitnessViews = {
+        "witness": store.admin.status().get("witness"),
+        "members": [{"id": i, "witness": each.get("witness")} for i, each in statuses.items()],
+        "missing": missing_members(reports),
+    }
     send(json_response(document), resp)
 
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.node.store import Admin
 from anchor.security.permissions import intersect_ranges
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
     from anchor.api.auth.authorizer import Authorizer
     from anchor.api.auth.certificate_monitor import CertificateMonitor
+    from anchor.documents.status import Status
     from anchor.node.consistency import Consistency
     from anchor.node.erasure import Erasure
     from anchor.node.monitoring.health import Check
@@ -53,10 +55,6 @@ def authorized_admin(
             if used == allowed:
                 return usage._replace(restricted=allowed.key_ranges != query.key_ranges)
 
-    def status() -> Mapping[str, object]:
-        extra = {} if certificate is None else certificate.status()
-        return {**admin.status(), **extra}
-
     def metrics() -> Sequence[Family]:
         extra = () if certificate is None else certificate.metrics()
         return [*admin.metrics(), *extra]
@@ -67,7 +65,7 @@ def authorized_admin(
         health=health,
         measure_usage=measure_usage,
         # The requirement of a route or an etcd call authorizes these.
-        status=status,
+        status=partial(_status, admin, certificate),
         metrics=metrics,
         membership=admin.membership,
         change_witness=admin.change_witness,
@@ -80,6 +78,13 @@ def authorized_admin(
         # No request reaches this.
         stop=admin.stop,
     )
+
+
+def _status(admin: Admin, certificate: CertificateMonitor | None) -> Status:
+    status = admin.status()
+    if certificate is not None:
+        status["certificate_days_left"] = certificate.days_left
+    return status
 
 
 def _narrowed(authorizer: Authorizer, query: UsageQuery) -> UsageQuery:

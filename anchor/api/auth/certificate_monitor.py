@@ -32,9 +32,10 @@ class CertificateMonitor:
         self._events = events
         self._warnings = WarningLimiter(_REPEAT_SECONDS)
 
-    def status(self) -> dict[str, object]:
-        """Return the additional fields of ``/status``."""
-        return {"certificate_days_left": round(self._credentials.days_left, 1)}
+    @property
+    def days_left(self) -> float:
+        """The field ``certificate_days_left`` of ``/status``."""
+        return round(self._credentials.days_left, 1)
 
     def metrics(self) -> Iterator[Family]:
         """Yield the additional metrics of ``/metrics``."""

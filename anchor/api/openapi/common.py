@@ -321,16 +321,6 @@ SCHEMAS = {
         "When a key expires: after its TTL, or with its session.",
     ),
     "Value": record(VALUE, "A value with its metadata."),
-    "MissingMember": record(
-        {
-            "id": text(),
-            "error": choice(
-                "`unsupported` means that the member is up, but runs an older version.",
-                *("unreachable", "unsupported", "failed"),
-            ),
-            "detail": text(),
-        }
-    ),
     "Problem": record(
         {
             "type": text("Always `about:blank`."),

@@ -14,6 +14,7 @@ from anchor.api.openapi import (
     membership,
     monitoring,
     rollouts,
+    schemas,
     sessions,
     status,
     transactions,
@@ -81,9 +82,9 @@ def build_document(routes: Iterable[Route]) -> Json:
         for method in route.methods.split()
     }
     paths: Json = {}
-    schemas = dict(common.SCHEMAS)
+    named = common.SCHEMAS | schemas.SCHEMAS
     for tag, (area, _) in _AREAS.items():
-        schemas |= area.SCHEMAS
+        named |= getattr(area, "SCHEMAS", {})
         for route, methods in area.PATHS.items():
             paths[route] = {
                 method: _completed(
@@ -109,7 +110,7 @@ def build_document(routes: Iterable[Route]) -> Json:
         "tags": [{"name": tag, "description": text} for tag, (_, text) in _AREAS.items()],
         "paths": paths,
         "components": {
-            "schemas": schemas,
+            "schemas": named,
             "headers": headers,
             "responses": _RESPONSES,
             "securitySchemes": {"token": _BEARER},

@@ -7,12 +7,9 @@ from anchor.api.openapi.common import (
     BINARY,
     array,
     body,
-    choice,
     content,
-    count,
     done,
     flag,
-    nullable,
     operation,
     parameter,
     problem,
@@ -129,12 +126,7 @@ PATHS = {
     },
 }
 
-ADDRESSES = {"address": text("The peer address."), "http_address": text("The client address.")}
 SCHEMAS = {
-    "Role": choice(
-        "A member's role. It is a candidate or pre-candidate during an election.",
-        *("leader", "follower", "pre_candidate", "candidate", "learner", "joining", "removed"),
-    ),
     "MemberRequest": strict(
         {
             "id": _ID,
@@ -147,37 +139,6 @@ SCHEMAS = {
         {
             "members": _MEMBERS,
             "force?": flag("Allows it even if no quorum of the new voters is up."),
-        }
-    ),
-    "Leader": record({"leader_id": text(), "http_address": text(), "term": count()}),
-    "Member": record(
-        {
-            "id": text(),
-            **ADDRESSES,
-            "next_address?": text("The peer address at which it is going to be restarted."),
-            "voter": flag(),
-            "becomes_voter": flag("Whether it is a learner only until it has caught up."),
-            "role": ref("Role"),
-            "connected": flag(),
-            "match_index": nullable(count("The last entry that is durable on it.")),
-            "lag": nullable(count("How many entries it lacks.")),
-            "caught_up": nullable(flag()),
-        },
-        "A member. Only the leader knows the progress of the others.",
-    ),
-    "Members": record(
-        {
-            "node_id": text("The node that responded."),
-            "cluster_id": text(),
-            "leader_id": nullable(text()),
-            "term": count(),
-            "configuration_index": count("The log entry that holds this configuration."),
-            "committed": flag("Whether that entry is committed."),
-            "voters": array(text()),
-            "voters_outgoing": array(text(), "The old voters, during a change of several at once."),
-            "learners": array(text()),
-            "vacancies?": array(text(), "Voters that were removed automatically and not replaced."),
-            "members": array(ref("Member")),
         }
     ),
 }

@@ -4,18 +4,12 @@ from __future__ import annotations
 
 from anchor.api.openapi import common
 from anchor.api.openapi.common import (
-    array,
     body,
-    choice,
     content,
-    count,
     done,
     flag,
-    nullable,
-    number,
     operation,
     problem,
-    record,
     ref,
     response,
     strict,
@@ -74,34 +68,4 @@ PATHS = {
             request_body=body(content(strict({"force?": _FORCE}), {}), required=False),
         )
     },
-}
-
-SCHEMAS = {
-    "Witness": record(
-        {
-            "location": _LOCATION,
-            "id": nullable(text("Changes with each reset. Null while the witness is pending.")),
-            "votes": flag("Whether it breaks ties, which needs an even number of voters."),
-            "state": choice(
-                "The result of this node's last access. A pending witness is not in use yet.",
-                *("pending", "unknown", "ok", "unreachable"),
-                *("missing", "damaged", "foreign", "rolled_back", "fenced"),
-            ),
-            "error": nullable(text("Why the state is not ok.")),
-            "degraded": flag("Whether acknowledged writes may be on the holders only."),
-            "holders": array(text(), "The members that have all writes, while degraded."),
-            "waiting_for": array(text(), "The holders without which this node cannot be elected."),
-            "version": nullable(count("The version of the newest record that was read.")),
-            "term": nullable(count("The term in that record.")),
-            "latency_seconds?": nullable(number("The higher of the read and write latencies.")),
-        },
-        "One node's view of the witness.",
-    ),
-    "WitnessViews": record(
-        {
-            "witness": nullable(ref("Witness")),
-            "members": array(record({"id": text(), "witness": nullable(ref("Witness"))})),
-            "missing": common.MISSING,
-        }
-    ),
 }

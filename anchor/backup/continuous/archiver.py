@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from anchor.backup.scheduled.host import Host
     from anchor.backup.scheduled.scheduler import BackupScheduler
     from anchor.backup.timelines import Marker
+    from anchor.documents.status import Archive
 
 CHECK_SECONDS = 0.2
 STEP_SECONDS = 1.0  # between steps while this node waits for something
@@ -122,7 +123,7 @@ class Archiver:
         incomplete_seconds = 0.0 if since is None else self._clock() - since
         return max(incomplete_seconds, self._change_age_seconds)
 
-    def status(self) -> dict[str, object] | None:
+    def status(self) -> Archive | None:
         """Return the field ``archive`` of ``GET /status``."""
         if not self.is_enabled:
             return None

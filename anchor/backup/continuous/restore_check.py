@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
     from anchor.backup.continuous.backlog import StateSample
     from anchor.backup.scheduled.host import Host
+    from anchor.documents.status import RestoreCheck as RestoreCheckStatus
 
 RETRY_SECONDS = 600.0  # after a failure, unless the interval is shorter
 PROGRESS_TIMEOUT_SECONDS = 900.0  # the process retries for 5 minutes
@@ -45,7 +46,7 @@ class RestoreCheck:
         self.planned: StateSample | None = None  # the state to restore, once it is archived
         self.result: dict[str, Any] = {}  # the fields of the marker that have not been written yet
 
-    def status(self, marker: Marker | None) -> dict[str, object] | None:
+    def status(self, marker: Marker | None) -> RestoreCheckStatus | None:
         """Return the field ``archive.restore_check`` of ``GET /status``."""
         if not self._interval_seconds:
             return None

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from anchor.client.http.connections import Response
 
 
-def fetch(client: Client, route: str, **parameters: str | bytes | int | None) -> dict[str, Any]:
+def fetch(client: Client, route: str, **parameters: str | bytes | int | None) -> Any:  # noqa: ANN401 - by route
     """Return the document of a route, from any endpoint. Parameters that are None are omitted.
 
     ``consistency`` is sent as a header. Raises ClientError.

@@ -20,7 +20,7 @@ import sys
 import threading
 import time
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.agent.runner.command import describe_exit
 from anchor.cli.options.options import SETTING_OPTIONS, SUPERVISED_VARIABLE
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.cli.parse.actions import RunCluster
+    from anchor.documents.status import Status
     from anchor.settings import Settings
 
 
@@ -250,8 +251,7 @@ class LocalCluster:
             while True:
                 statuses = {node.node_id: _fetch_status(client, node) for node in nodes}
                 reason = not_ready_reason(statuses)
-                if not reason:
-                    status = statuses[nodes[0].node_id] or {}
+                if not reason and (status := statuses[nodes[0].node_id]):
                     self._events.put(_Ready(str(status["leader_id"]), "witness" in status))
                     return
                 if time.monotonic() > warn_at:
@@ -323,14 +323,14 @@ def _environment_for_children(environ: Mapping[str, str], *, color: bool) -> dic
     return {**kept, SUPERVISED_VARIABLE: "colour" if color else "plain"}
 
 
-def _fetch_status(client: Client, node: Settings) -> dict[str, Any] | None:
+def _fetch_status(client: Client, node: Settings) -> Status | None:
     try:
         return client.status(node.http_address, timeout=1.0)
     except ClientError:
         return None
 
 
-def not_ready_reason(statuses: Mapping[str, dict[str, Any] | None]) -> str:
+def not_ready_reason(statuses: Mapping[str, Status | None]) -> str:
     """Return why the nodes do not form one ready cluster yet, or "" if they do."""
     if silent := [name for name, status in statuses.items() if status is None]:
         return f"no response from {', '.join(silent)}"
@@ -348,6 +348,6 @@ def not_ready_reason(statuses: Mapping[str, dict[str, Any] | None]) -> str:
     return ""
 
 
-def _voters(name: str, status: dict[str, Any]) -> set[str]:
+def _voters(name: str, status: Status) -> set[str]:
     voters = {str(peer.get("id")) for peer in peers_in(status) if peer.get("role") != "learner"}
     return voters | ({name} if status.get("role") not in {"learner", "joining"} else set())

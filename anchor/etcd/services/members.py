@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING
 
 from anchor.conventions.numeric_id import numeric_id
 from anchor.etcd import etcd_pb2 as pb
@@ -28,11 +28,10 @@ from anchor.replica.errors import (
 from anchor.system.listening import is_loopback
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
+    from anchor.documents.members import Member
     from anchor.etcd.context import ServiceContext
-
-type _MemberView = Mapping[str, Any]
 
 _PEER_URL = re.compile(r"https?://((?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,64}\]):([0-9]{1,5}))")
 _NOT_FOUND = Code.NOT_FOUND, "member not found"
@@ -88,7 +87,8 @@ class MemberService:
     def member_remove(self, request: pb.MemberRemoveRequest) -> pb.MemberRemoveResponse:
         """Remove a member, which may be this node or the leader, or the vacancy that one left."""
         with _etcd_errors():
-            name = _find(request.ID, [*self._latest_members(), *self._vacancies()])["id"]
+            names = [each["id"] for each in self._latest_members()]
+            name = _find(request.ID, names + self._store.admin.membership.members()["vacancies"])
             self._store.admin.membership.remove_member(name, self._timeout_seconds)
             members = (
                 self._members() if name == self._store.state.member_id else self._latest_members()
@@ -101,7 +101,7 @@ class MemberService:
         address = _peer_address(request.peerURLs)
         with _etcd_errors():
             members = self._latest_members()
-            name = _find(request.ID, members)["id"]
+            name = _find(request.ID, [each["id"] for each in members])
             _check_unused(address, [each for each in members if each["id"] != name])
             self._store.admin.membership.plan_move(name, address, self._timeout_seconds)
             members = self._latest_members()
@@ -110,7 +110,8 @@ class MemberService:
     def member_promote(self, request: pb.MemberPromoteRequest) -> pb.MemberPromoteResponse:
         """Make a learner a voter."""
         with _etcd_errors():
-            member = _find(request.ID, self._latest_members())
+            by_name = {each["id"]: each for each in self._latest_members()}
+            member = by_name[_find(request.ID, by_name)]
             if member["voter"]:
                 raise server_error(Code.FAILED_PRECONDITION, "can only promote a learner member")
             if not member["connected"]:
@@ -126,28 +127,24 @@ class MemberService:
         """Transfer leadership to a voter. As in etcd, only the leader accepts this call."""
         if self._store.state.leader_id != self._store.state.member_id:
             raise server_error(Code.FAILED_PRECONDITION, "not leader")
-        name = _find(request.targetID, self._members(), _BAD_TRANSFEREE)["id"]
+        name = _find(request.targetID, [each["id"] for each in self._members()], _BAD_TRANSFEREE)
         with _etcd_errors():
             self._store.admin.membership.transfer_leadership(name, self._timeout_seconds)
         return pb.MoveLeaderResponse(header=self._header())
 
-    def _members(self) -> list[_MemberView]:
-        return cast("list[_MemberView]", self._store.admin.membership.members()["members"])
+    def _members(self) -> list[Member]:
+        return self._store.admin.membership.members()["members"]
 
-    def _latest_members(self) -> list[_MemberView]:
+    def _latest_members(self) -> list[Member]:
         self._store.read(b"", Consistency.LINEARIZABLE, self._timeout_seconds)
         return self._members()
-
-    def _vacancies(self) -> list[_MemberView]:
-        names = cast("list[str]", self._store.admin.membership.members()["vacancies"])
-        return [{"id": name} for name in names]
 
     def _header(self) -> pb.ResponseHeader:
         header = self._context.header()
         header.ClearField("revision")
         return header
 
-    def _messages(self, members: Sequence[_MemberView]) -> list[pb.Member]:
+    def _messages(self, members: Sequence[Member]) -> list[pb.Member]:
         scheme = self._scheme
         return [
             pb.Member(
@@ -175,12 +172,10 @@ def _etcd_errors() -> Iterator[None]:
         raise to_etcd_error(error) from None
 
 
-def _find(
-    member_id: int, members: Sequence[_MemberView], missing: tuple[Code, str] = _NOT_FOUND
-) -> _MemberView:
-    for member in members:
-        if numeric_id(member["id"]) == member_id:
-            return member
+def _find(member_id: int, names: Iterable[str], missing: tuple[Code, str] = _NOT_FOUND) -> str:
+    for name in names:
+        if numeric_id(name) == member_id:
+            return name
     raise server_error(*missing)
 
 
@@ -197,14 +192,12 @@ def _peer_address(urls: Sequence[str]) -> str:
     return url[1]
 
 
-def _check_unused(address: str, members: Sequence[_MemberView]) -> None:
+def _check_unused(address: str, members: Sequence[Member]) -> None:
     if any(address in {each["address"], each.get("next_address")} for each in members):
         raise server_error(Code.FAILED_PRECONDITION, "Peer URLs already exists")
 
 
-def _join_command(
-    address: str, members: Sequence[_MemberView], scheme: str, *, is_learner: bool
-) -> str:
+def _join_command(address: str, members: Sequence[Member], scheme: str, *, is_learner: bool) -> str:
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
     peers = ",".join(each["address"] for each in members)

@@ -12,17 +12,19 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.conventions.units import format_size
 from anchor.conventions.warning_limiter import WarningLimiter
 from anchor.fsm import Compact, encode_command
+from anchor.node.inspection import documents_of
 from anchor.replica.errors import NodeError, Overloaded
 from anchor.storage.disk_space import COMPACTIONS_BYTES, UNLIMITED_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.documents.status import Disk, Status
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.events import Events
     from anchor.node.inspection import Inspection
@@ -37,9 +39,9 @@ ABSENCE_SECONDS = 300.0  # a silent voter is assumed to have space for this long
 WARNING_INTERVAL_SECONDS = 60.0
 
 
-def _spare_bytes(disk: dict[str, Any]) -> int:
+def _spare_bytes(disk: Disk) -> int:
     """Return the spare space in a disk's status. A full disk needs 9/8 of its reserve to resume."""
-    return int(disk["free_bytes"] - disk["reserve_bytes"] * 9 // 8)
+    return disk["free_bytes"] - disk["reserve_bytes"] * 9 // 8
 
 
 class HistoryTrimmer:
@@ -100,7 +102,8 @@ class HistoryTrimmer:
     def _request_spare_bytes(self) -> dict[str, int]:
         """Return the spare space by member, without the members that have long been silent."""
         reports = self._inspection.collect("status", None, POLL_SECONDS)
-        spare = {r.member_id: _spare_bytes(r.document["disk"]) for r in reports if r.document}
+        statuses: dict[str, Status] = documents_of(reports)
+        spare = {i: _spare_bytes(status["disk"]) for i, status in statuses.items()}
         now = self._clock()
         earlier = self._silent_since if now < self._requested_at + ABSENCE_SECONDS else {}
         silent = [report.member_id for report in reports if not report.document]

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
     from pathlib import Path
 
+    from anchor.documents.status import Disk
     from anchor.node.events import Events
     from anchor.storage import DataDirectory
 
@@ -370,7 +371,7 @@ class DiskSpaceMonitor:
             "disk", message, log_level, free_bytes=self.free_bytes, used_bytes=self.used_bytes
         )
 
-    def status(self) -> dict[str, object]:
+    def status(self) -> Disk:
         return {
             "free_bytes": self.free_bytes,
             "reserve_bytes": self.reserve_bytes,

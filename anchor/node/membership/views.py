@@ -9,11 +9,13 @@ from anchor.raft import Role
 from anchor.replica.errors import NoLeader
 
 if TYPE_CHECKING:
+    from anchor.documents.members import Leader, Member, Members
+    from anchor.documents.members import Role as RoleName
     from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.raft import Raft
 
 
-def members_view(coordinator: ChangeCoordinator, cluster_id: str) -> dict[str, object]:
+def members_view(coordinator: ChangeCoordinator, cluster_id: str) -> Members:
     """Return this node's current configuration as a JSON object.
 
     Only the leader knows the other members' progress; on other nodes those fields are null.
@@ -37,7 +39,7 @@ def members_view(coordinator: ChangeCoordinator, cluster_id: str) -> dict[str, o
     }
 
 
-def _member_view(coordinator: ChangeCoordinator, member_id: str) -> dict[str, object]:
+def _member_view(coordinator: ChangeCoordinator, member_id: str) -> Member:
     raft = coordinator.raft
     member = raft.configuration.members[member_id]
     is_local, is_leader = member_id == raft.id, raft.role is Role.LEADER
@@ -45,7 +47,7 @@ def _member_view(coordinator: ChangeCoordinator, member_id: str) -> dict[str, ob
     match_index = raft.log.persisted_index if is_local else None
     if progress is not None:
         match_index = progress.match_index
-    return {
+    view: Member = {
         "id": member_id,
         "address": member.address,
         "http_address": member.http_address,
@@ -56,10 +58,13 @@ def _member_view(coordinator: ChangeCoordinator, member_id: str) -> dict[str, ob
         "match_index": match_index,
         "lag": raft.last_log_index - match_index if is_leader and match_index is not None else None,
         "caught_up": (is_local or is_caught_up(coordinator.raft, member_id)) if is_leader else None,
-    } | ({"next_address": member.next_address} if member.next_address else {})
+    }
+    if member.next_address:
+        view["next_address"] = member.next_address
+    return view
 
 
-def role_of(raft: Raft, member_id: str) -> str:
+def role_of(raft: Raft, member_id: str) -> RoleName:
     """Return a member's role as far as this node knows it."""
     if raft.is_removed and member_id == raft.id:
         return "removed"
@@ -89,7 +94,7 @@ def missing_voters_reason(coordinator: ChangeCoordinator) -> str:
     return f"no leader was known in time{cause}; an administrator can run 'doctor' for details"
 
 
-def leader_view(raft: Raft) -> dict[str, object]:
+def leader_view(raft: Raft) -> Leader:
     """Return the leader known to this node as a JSON object. Raises NoLeader."""
     leader_id = raft.leader_id
     if leader_id is None:

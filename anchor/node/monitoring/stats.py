@@ -18,6 +18,7 @@ from anchor.raft import AppendEntries, AppendEntriesResponse, Role
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from anchor.documents.status import Latency, Requests
     from anchor.node.events import Events
     from anchor.raft import Message
     from anchor.replica.errors import NodeError
@@ -202,10 +203,8 @@ class RequestStats:
         self.writes = Histogram()
         self.reads = Histogram()
         self.failed_writes: Counter[str] = Counter()  # by error code
-        self._recent = {
-            "write_ms": RecentQuantiles(self.writes),
-            "read_ms": RecentQuantiles(self.reads),
-        }
+        self._recent_writes = RecentQuantiles(self.writes)
+        self._recent_reads = RecentQuantiles(self.reads)
 
     def write_failed(self, error: NodeError, times: int = 1) -> None:
         """Count ``times`` writes that failed or whose outcome is unknown."""
@@ -216,16 +215,18 @@ class RequestStats:
         self.reads.counts[0] += 1
 
     def rotate(self) -> None:
-        for recent in self._recent.values():
-            recent.rotate()
+        self._recent_writes.rotate()
+        self._recent_reads.rotate()
 
-    def status(self) -> dict[str, object]:
+    def status(self) -> Requests:
         """Return the ``requests`` object of ``/status``."""
         return {
             "writes": self.writes.count,
             "reads": self.reads.count,
-            **{
-                name: {"p50": recent.quantile_ms(0.5), "p99": recent.quantile_ms(0.99)}
-                for name, recent in self._recent.items()
-            },
+            "write_ms": _latency(self._recent_writes),
+            "read_ms": _latency(self._recent_reads),
         }
+
+
+def _latency(recent: RecentQuantiles) -> Latency:
+    return {"p50": recent.quantile_ms(0.5), "p99": recent.quantile_ms(0.99)}

@@ -10,15 +10,16 @@ from anchor.node.membership.views import role_of
 from anchor.raft import Role
 
 if TYPE_CHECKING:
+    from anchor.documents.status import Backup, Peer, Status
     from anchor.node.monitoring.view import NodeView
 
 
-def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[str, object]:
-    """Return the status as a JSON object. ``/openapi.json`` describes the fields."""
+def build_status(node: NodeView, version: str, uptime_seconds: float) -> Status:
+    """Return the node's status."""
     raft = node.raft
     local = node.membership.local
-    stall = node.stats.commit_stall.reason if raft.role is Role.LEADER else ""
-    return {
+    snapshot, taken_at = node.snapshots.newest, node.snapshots.taken_at
+    status: Status = {
         "node_id": raft.id,
         "role": role_of(raft, raft.id),
         "term": raft.term,
@@ -29,11 +30,11 @@ def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[st
         "cluster_id": node.membership.cluster_id,
         # Set if the node seems to belong to another cluster; its member list is then wrong too.
         "wrong_cluster": node.membership.single_node.reason or None,
-        **({"commit_stall": stall} if stall else {}),
         "applied_index": node.machine.applied_index,
         "last_log_index": raft.last_log_index,
         "first_log_index": node.log.first_index(),
-        **node.snapshots.status(),
+        "snapshot_index": snapshot.last_included_index if snapshot else 0,
+        "snapshot_time": None if snapshot is None or taken_at is None else _timestamp(taken_at),
         "address": local.address,
         "http_address": local.http_address,
         "http_addr": local.http_address,
@@ -45,21 +46,29 @@ def build_status(node: NodeView, version: str, uptime_seconds: float) -> dict[st
         "disk": node.space.status(),
         "backup": _backup(node),
         "archive": node.archiver.status(),
-        **({"witness": witness} if (witness := node.witness_status()) else {}),
         "requests": node.stats.requests.status(),
         "protocol_version": raft.committed_configuration.protocol_version,
         "version": version,
         "uptime_seconds": round(uptime_seconds, 3),
     }
+    if raft.role is Role.LEADER and (stall := node.stats.commit_stall.reason):
+        status["commit_stall"] = stall
+    if witness := node.witness_status():
+        status["witness"] = witness
+    return status
 
 
-def _backup(node: NodeView) -> dict[str, object]:
+def _timestamp(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="seconds")
+
+
+def _backup(node: NodeView) -> Backup:
     """Describe the newest backup in this node's backup directory, and any current failure."""
     newest, failure = node.backups.newest, str(node.backups.failures) or None
     if newest is None:
         return {"time": None, "age_seconds": None, "size_bytes": None, "failure": failure}
     return {
-        "time": datetime.fromtimestamp(newest.started_at, UTC).isoformat(timespec="seconds"),
+        "time": _timestamp(newest.started_at),
         "age_seconds": round(time.time() - newest.started_at),
         "size_bytes": newest.size_bytes,
         "failure": failure,
@@ -70,7 +79,7 @@ def _other_member_ids(node: NodeView) -> list[str]:
     return sorted(node.raft.configuration.members.keys() - {node.raft.id})
 
 
-def _peer(node: NodeView, member_id: str) -> dict[str, object]:
+def _peer(node: NodeView, member_id: str) -> Peer:
     member = node.raft.configuration.members[member_id]
     progress = node.raft.progress.get(member_id)
     return {

@@ -9,6 +9,7 @@ if TYPE_CHECKING:
 
     from anchor.backup.continuous.archiver import Archiver
     from anchor.backup.scheduled.scheduler import BackupScheduler
+    from anchor.documents.status import Witness
     from anchor.node.detectors.black_holes import BlackHoleGuard
     from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.node.events import Events
@@ -44,4 +45,4 @@ class NodeView(NamedTuple):
     apply_stall: ApplyStall
     timeouts: TimeoutAdvisor
     black_holes: BlackHoleGuard
-    witness_status: Callable[[], dict[str, object] | None] = lambda: None
+    witness_status: Callable[[], Witness | None] = lambda: None

@@ -13,7 +13,6 @@ import sys
 import time
 from collections import Counter
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Self
 
 import gevent
@@ -230,17 +229,6 @@ class SnapshotManager:
         """Return the size of the applied entries after ``index``."""
         sizes = self._directory.log.sizes
         return sizes.bytes_after(index) - sizes.bytes_after(self._raft.last_applied)
-
-    def status(self) -> dict[str, object]:
-        """Return the snapshot fields of ``GET /status``."""
-        newest = self.newest
-        taken_at = self.taken_at
-        return {
-            "snapshot_index": newest.last_included_index if newest else 0,
-            "snapshot_time": None
-            if newest is None or taken_at is None
-            else datetime.fromtimestamp(taken_at, UTC).isoformat(timespec="seconds"),
-        }
 
     def run(self) -> None:
         """Take snapshots when they are due and truncate the log, until the node stops."""

@@ -12,13 +12,14 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.conventions.quorum import combine_witness, count_quorum
+from anchor.conventions.quorum import combine_witness, count_quorum, parse_witness
+from anchor.tui.model.status import peer_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.conventions.quorum import Quorum, WitnessStatus
-    from anchor.tui.model.status import Peer, Status
+    from anchor.documents.status import Peer, Status
 
 
 NOT_VOTING = frozenset({"learner", "joining", "removed"})
@@ -97,8 +98,8 @@ class Member:
     @property
     def http_address(self) -> str:
         """The member's client address, as reported by the member or a peer."""
-        reported = self.peer.http_address if self.peer else ""
-        return reported or (self.status.http_address if self.status else "")
+        reported = self.peer["http_address"] if self.peer else ""
+        return reported or (self.status["http_address"] if self.status else "")
 
     @property
     def status_is_fresh(self) -> bool:
@@ -193,20 +194,22 @@ def build_cluster(samples: Sequence[Sample], now: float) -> Cluster:
     if reference is None or reference.status is None:
         return Cluster(unreachable=tuple(samples))
     status = reference.status
-    ids = {status.node_id, *(peer.id for peer in status.peers)}
+    ids = {status["node_id"], *(peer["id"] for peer in status["peers"])}
     ids |= {item for item, sample in by_id.items() if _was_removed(sample)}
     leader_id = _leader_id(by_id)
     members = [
         _build_member(member_id, by_id.get(member_id), reference, by_id, now)
         for member_id in sorted(ids, key=natural_sort_key)
     ]
-    views = {status.node_id: status.witness}
+    views = {status["node_id"]: parse_witness(status.get("witness"))}
     views |= {
-        each.id: each.status.witness for each in members if each.status and each.status_is_fresh
+        each.id: parse_witness(each.status.get("witness"))
+        for each in members
+        if each.status and each.status_is_fresh
     }
     voters = {member.id for member in members if member.is_voter and member.is_up}
     witness = combine_witness(views, voters, leader_id)
-    return Cluster(tuple(members), leader_id, status.term, status.cluster_id, witness=witness)
+    return Cluster(tuple(members), leader_id, status["term"], status["cluster_id"], witness=witness)
 
 
 def natural_sort_key(name: str) -> list[tuple[int, str]]:
@@ -220,19 +223,19 @@ def _best_samples(samples: Sequence[Sample]) -> dict[str, Sample]:
     Nodes that report being in the wrong cluster are considered last.
     """
     known = [sample for sample in samples if sample.status is not None]
-    reported = [item.status for item in known if item.status and item.status.cluster_id]
-    reported.sort(key=lambda status: bool(status.wrong_cluster))
-    cluster_id = reported[0].cluster_id if reported else ""
+    reported = [item.status for item in known if item.status and item.status["cluster_id"]]
+    reported.sort(key=lambda status: bool(status["wrong_cluster"]))
+    cluster_id = reported[0]["cluster_id"] if reported else ""
     best: dict[str, Sample] = {}
     for sample in known:
         status = sample.status
-        if status is None or (sample.member_id and sample.member_id != status.node_id):
+        if status is None or (sample.member_id and sample.member_id != status["node_id"]):
             continue
-        if status.cluster_id and status.cluster_id != cluster_id:
+        if status["cluster_id"] and status["cluster_id"] != cluster_id:
             continue
-        other = best.get(status.node_id)
+        other = best.get(status["node_id"])
         if other is None or _freshness(sample) > _freshness(other):
-            best[status.node_id] = sample
+            best[status["node_id"]] = sample
     return best
 
 
@@ -246,11 +249,10 @@ def _reference_sample(by_id: dict[str, Sample]) -> Sample | None:
     def rank(sample: Sample) -> tuple[bool, bool, int, bool, int, float]:
         status = sample.status
         assert status is not None  # noqa: S101 - only samples with a status are selected
-        is_member = status.role not in {"joining", "removed"}
-        leads = status.role == "leader"
-        commit_index = status.commit_index or 0
+        is_member = status["role"] not in {"joining", "removed"}
+        leads = status["role"] == "leader"
         fresh = sample.is_fresh
-        return is_member, fresh, status.term, leads, commit_index, sample.received_at
+        return is_member, fresh, status["term"], leads, status["commit_index"], sample.received_at
 
     return max(by_id.values(), key=rank, default=None)
 
@@ -258,22 +260,22 @@ def _reference_sample(by_id: dict[str, Sample]) -> Sample | None:
 def _leader_id(by_id: dict[str, Sample]) -> str | None:
     """Return the node that leads in the highest term, by its own status or a connected peer's."""
     fresh = [item.status for item in by_id.values() if item.is_fresh and item.status]
-    term = max((status.term for status in fresh), default=0)
+    term = max((status["term"] for status in fresh), default=0)
     for status in fresh:
-        if status.role == "leader" and status.term == term:
-            return status.node_id
+        if status["role"] == "leader" and status["term"] == term:
+            return status["node_id"]
     for status in fresh:
-        peer = status.peer(status.leader_id) if status.leader_id else None
-        if status.term == term and peer is not None and peer.is_connected:
-            peer_sample = by_id.get(peer.id)
+        peer = peer_of(status, status["leader_id"])
+        if status["term"] == term and peer is not None and peer["connected"]:
+            peer_sample = by_id.get(peer["id"])
             # A reachable node that does not claim to lead overrides its peers.
             if peer_sample is None or not (peer_sample.is_fresh or peer_sample.is_gone):
-                return peer.id
+                return peer["id"]
     return None
 
 
 def _was_removed(sample: Sample) -> bool:
-    return sample.is_fresh and sample.status is not None and sample.status.role == "removed"
+    return sample.is_fresh and sample.status is not None and sample.status["role"] == "removed"
 
 
 def _build_member(
@@ -285,15 +287,15 @@ def _build_member(
 ) -> Member:
     reported = reference.status
     assert reported is not None  # noqa: S101 - the reference sample always has a status
-    peer = reported.peer(member_id)
+    peer = peer_of(reported, member_id)
     status = sample.status if sample else None
     is_fresh = sample is not None and sample.is_fresh
-    role = peer.role if peer else ""
+    role = peer["role"] if peer else ""
     state = _state_from_peers(member_id, by_id)
     lag = _lag(reported, member_id) if reference.is_fresh else None
     unreachable_seconds = None
     if is_fresh and status is not None:
-        role, state = status.role, _state(status, lag)
+        role, state = status["role"], _state(status, lag)
     else:
         since = sample.failing_since if sample else _last_contact_at(member_id, by_id)
         unreachable_seconds = None if since is None else now - since
@@ -301,12 +303,12 @@ def _build_member(
         id=member_id,
         role=role,
         state=state,
-        is_voter=(peer.role if peer else role) not in NOT_VOTING,
+        is_voter=(peer["role"] if peer else role) not in NOT_VOTING,
         status=status,
         unreachable_seconds=unreachable_seconds,
         peer=peer,
         lag=lag,
-        endpoint=sample.endpoint if sample else peer.http_address if peer else "",
+        endpoint=sample.endpoint if sample else peer["http_address"] if peer else "",
     )
 
 
@@ -314,34 +316,34 @@ def _last_contact_at(member_id: str, by_id: dict[str, Sample]) -> float | None:
     """Return when any peer last had contact with a member, or None if none has had any."""
     times = []
     for sample in by_id.values():
-        peer = sample.status.peer(member_id) if sample.status else None
-        if peer is not None and peer.last_contact_ms is not None:
-            times.append(sample.received_at - peer.last_contact_ms / 1000)
+        peer = peer_of(sample.status, member_id) if sample.status else None
+        if peer is not None and peer["last_contact_ms"] is not None:
+            times.append(sample.received_at - peer["last_contact_ms"] / 1000)
     return max(times, default=None)
 
 
 def _lag(reported: Status, member_id: str) -> int | None:
-    if reported.role != "leader" or reported.last_log_index is None:
+    if reported["role"] != "leader":
         return None
-    if member_id == reported.node_id:
+    if member_id == reported["node_id"]:
         return 0
-    peer = reported.peer(member_id)
-    if peer is None or peer.match_index is None:
+    peer = peer_of(reported, member_id)
+    if peer is None or peer["match_index"] is None:
         return None
-    if peer.match_index == 0 and not peer.is_connected:
+    if peer["match_index"] == 0 and not peer["connected"]:
         return None  # a new leader does not know its progress yet
-    return max(0, reported.last_log_index - peer.match_index)
+    return max(0, reported["last_log_index"] - peer["match_index"])
 
 
 def _state(status: Status, lag: int | None) -> MemberState:
     """Return the most severe state that applies to a reachable member."""
     conditions = {
-        MemberState.REMOVED: status.role == "removed",
-        MemberState.JOINING: status.role == "joining",
-        MemberState.DISK_FULL: status.disk.is_full,
-        MemberState.STALLED: bool(status.commit_stall),
-        MemberState.OVER_QUOTA: status.disk.is_over_quota,
-        MemberState.CAMPAIGNS: status.role.endswith("candidate"),
+        MemberState.REMOVED: status["role"] == "removed",
+        MemberState.JOINING: status["role"] == "joining",
+        MemberState.DISK_FULL: status["disk"]["full"],
+        MemberState.STALLED: bool(status.get("commit_stall")),
+        MemberState.OVER_QUOTA: status["disk"]["over_quota"],
+        MemberState.CAMPAIGNS: status["role"].endswith("candidate"),
         MemberState.CATCHING_UP: (lag or 0) > CATCHING_UP_ENTRIES,
     }
     return next((state for state, applies in conditions.items() if applies), MemberState.UP)
@@ -353,7 +355,7 @@ def _state_from_peers(member_id: str, by_id: dict[str, Sample]) -> MemberState:
     if own is not None and own.is_gone:
         return MemberState.DOWN
     for sample in by_id.values():
-        peer = sample.status.peer(member_id) if sample.status and sample.is_fresh else None
-        if peer is not None and peer.is_connected:
+        peer = peer_of(sample.status, member_id) if sample.status and sample.is_fresh else None
+        if peer is not None and peer["connected"]:
             return MemberState.UNSEEN
     return MemberState.DOWN

@@ -45,14 +45,14 @@ class Collector:
                 self._samples[endpoint] = replace(
                     known, status=status, received_at=at, failing_since=None, error=""
                 )
-                self._rates.record(status.node_id, at, status.requests)
+                self._rates.record(status["node_id"], at, status["requests"])
             case PollFailed(endpoint, at, error, cause):
                 since = at if known.failing_since is None else known.failing_since
                 self._samples[endpoint] = replace(
                     known, failing_since=since, error=error, cause=cause
                 )
                 if known.status is not None:
-                    self._rates.mark_unreachable(known.status.node_id)
+                    self._rates.mark_unreachable(known.status["node_id"])
             case EventsReceived(endpoint, events):
                 received = set(events)  # A restarted poller reads all events again.
                 earlier = [each for each in self._events.get(endpoint, ()) if each not in received]
@@ -73,7 +73,7 @@ class Collector:
     def endpoints(self) -> tuple[str, ...]:
         """Return the endpoints to poll: the given ones, plus the members that they do not cover."""
         reached = {
-            sample.status.node_id
+            sample.status["node_id"]
             for endpoint, sample in self._samples.items()
             if sample.status is not None and endpoint in self._given
         }
@@ -95,7 +95,7 @@ class Collector:
 
         def preference(sample: Sample) -> tuple[bool, bool]:
             status = sample.status
-            leads = status is not None and status.node_id == self._cluster.leader_id
+            leads = status is not None and status["node_id"] == self._cluster.leader_id
             return not (leads and sample.is_fresh), not sample.is_fresh
 
         return tuple(item.endpoint for item in sorted(self._samples.values(), key=preference))
@@ -119,7 +119,7 @@ class Collector:
             all_events = []
             for endpoint, events in self._events.items():
                 known = self._samples.get(endpoint)
-                node_id = known.status.node_id if known and known.status else ""
+                node_id = known.status["node_id"] if known and known.status else ""
                 all_events += [replace(event, node_id=node_id) for event in events]
             earliest = dt.datetime.min.replace(tzinfo=dt.UTC)
             self._merged = tuple(sorted(all_events, key=lambda event: event.time or earliest))

@@ -17,10 +17,12 @@ from anchor.client import Client, ClientError, Refused, Unreachable
 from anchor.client.core.backoff import Delays
 from anchor.client.http.responses import is_overload
 from anchor.tui.model.cluster import FailureCause
-from anchor.tui.model.status import Event, Status, parse_events, parse_status
+from anchor.tui.model.status import Event, parse_events, parse_status
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
+
+    from anchor.documents.status import Status
 
 POLL_SECONDS = 1.0
 FAST_POLL_SECONDS = 0.25

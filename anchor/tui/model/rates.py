@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.tui.model.status import Requests
+    from anchor.documents.status import Requests
 
     _Values = list[float | None]
     _Aggregate = Callable[[list[float]], float]
@@ -97,12 +97,12 @@ class ClusterRates:
 
     def record(self, member_id: str, at: float, requests: Requests) -> None:
         """Record a member's request counters at time ``at``."""
-        write, read = requests.write, requests.read
+        write, read = requests["write_ms"], requests["read_ms"]
         self.writes.setdefault(member_id, RequestStats()).record(
-            at, requests.writes, write.p50_ms, write.p99_ms
+            at, requests["writes"], write["p50"], write["p99"]
         )
         self.reads.setdefault(member_id, RequestStats()).record(
-            at, requests.reads, read.p50_ms, read.p99_ms
+            at, requests["reads"], read["p50"], read["p99"]
         )
 
     def mark_unreachable(self, member_id: str) -> None:

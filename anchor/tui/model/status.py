@@ -1,6 +1,6 @@
 """Parses ``/status`` and ``/events`` leniently.
 
-A node of another version may omit a field or give it another type. Such a field is unknown.
+A foreign server may omit a field or give it another type. Such a field becomes null or empty.
 """
 
 from __future__ import annotations
@@ -8,100 +8,16 @@ from __future__ import annotations
 import datetime as dt
 import functools
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Any, Union, get_args, get_origin, get_type_hints, is_typeddict
 
-from anchor.conventions.quorum import WitnessStatus, parse_witness
+from anchor.documents.status import Status
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    from anchor.documents.status import Peer
+
 _field_types: Callable[[type], dict[str, Any]] = functools.cache(get_type_hints)
-
-# The JSON names of the fields whose Python names differ.
-_JSON_NAMES = {
-    "p50_ms": "p50", "p99_ms": "p99", "write": "write_ms", "read": "read_ms", "is_full": "full",
-    "is_over_quota": "over_quota", "is_connected": "connected",
-}  # fmt: skip
-
-
-@dataclass(frozen=True, slots=True)
-class Latency:
-    """Recent request latencies."""
-
-    p50_ms: float | None = None
-    p99_ms: float | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Requests:
-    """A node's request counts since it started, and its recent latencies."""
-
-    writes: int | None = None
-    reads: int | None = None
-    write: Latency = Latency()
-    read: Latency = Latency()
-
-
-@dataclass(frozen=True, slots=True)
-class Disk:
-    """A node's disk usage and limits."""
-
-    directory_bytes: int | None = None
-    used_bytes: int | None = None
-    free_bytes: int | None = None
-    reserve_bytes: int | None = None
-    quota_bytes: int | None = None
-    is_full: bool = False
-    is_over_quota: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Peer:
-    """Another member, as the reporting node sees it."""
-
-    id: str = ""
-    role: str = ""
-    is_connected: bool | None = None
-    match_index: int | None = None
-    last_contact_ms: float | None = None
-    round_trip_ms: float | None = None
-    address: str = ""
-    http_address: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Status:
-    """One response of ``/status``."""
-
-    node_id: str = ""
-    cluster_id: str = ""
-    role: str = ""
-    term: int = 0
-    leader_id: str | None = None
-    peers: tuple[Peer, ...] = ()
-    address: str = ""
-    http_address: str = ""
-    commit_index: int | None = None
-    applied_index: int | None = None
-    last_log_index: int | None = None
-    first_log_index: int | None = None
-    snapshot_index: int | None = None
-    snapshot_time: dt.datetime | None = None
-    sessions: int | None = None
-    uptime_seconds: float | None = None
-    version: str = ""
-    protocol_version: int | None = None
-    disk: Disk = Disk()
-    requests: Requests = Requests()
-    certificate_days_left: float | None = None
-    witness: WitnessStatus | None = None
-    commit_stall: str = ""
-    wrong_cluster: str = ""
-    """Why the node seems to belong to another cluster; empty if it does not."""
-
-    def peer(self, member_id: str) -> Peer | None:
-        """Return this node's view of another member."""
-        return next((peer for peer in self.peers if peer.id == member_id), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,43 +38,64 @@ class Event:
         return self.role == "follower" and bool(self.leader_id)
 
 
-def parse_status(response: Mapping[str, Any]) -> Status:
-    """Parse a response of ``/status``."""
-    return _build(Status, response)
+def parse_status(response: Mapping[str, object]) -> Status:
+    """Return a response of ``/status`` in which each field has its declared type."""
+    status: Status = _conform(Status, response)
+    return status
+
+
+def peer_of(status: Status, member_id: str | None) -> Peer | None:
+    """Return a node's view of another member."""
+    return next((peer for peer in status["peers"] if peer["id"] == member_id), None)
 
 
 def parse_events(response: Mapping[str, Any], since: int) -> tuple[tuple[Event, ...], int]:
     """Parse a response of ``/events`` into its events and the next value of ``since``."""
-    next_number = _convert(int, response.get("next"))
-    events = _convert(tuple[Event, ...], response.get("events"))
-    return events, since if next_number is None else next_number
+    events = map(_event, _conform(list[dict[str, object]], response.get("events")))
+    return tuple(events), response["next"] if _fits(int, response.get("next")) else since
 
 
-def _build[T](cls: type[T], document: Mapping[str, Any]) -> T:
-    """Create one of the classes above. Missing and mistyped fields keep their defaults."""
-    values = {
-        name: _convert(hint, document.get(_JSON_NAMES.get(name, name)))
-        for name, hint in _field_types(cls).items()
-    }
-    return cls(**{name: value for name, value in values.items() if value is not None})
+def _event(fields: Mapping[str, object]) -> Event:
+    texts = ("kind", "message", "node_id", "role", "leader_id")
+    return Event(
+        _conform(int, fields.get("number")),
+        parse_time(_conform(str, fields.get("time"))),
+        **{name: _conform(str, fields.get(name)) for name in texts},
+    )
 
 
-def _convert(hint: Any, value: Any) -> Any:  # noqa: ANN401 - the type depends on the hint
-    """Return a JSON value as the hinted type, or None if it has another type."""
-    kind, *_ = get_args(hint) or (hint,)
-    if get_origin(hint) is tuple:
-        items = value if isinstance(value, list) else []
-        return tuple(_build(kind, item) for item in items if isinstance(item, dict))
-    if kind in {Disk, Requests, Latency}:
-        return _build(kind, value) if isinstance(value, dict) else None
-    if kind is WitnessStatus:
-        return parse_witness(value)
-    if kind is dt.datetime:
-        return _time(value) if isinstance(value, str) else None
-    return value if type(value) is kind or (kind is float and type(value) is int) else None
+def _conform(hint: Any, value: Any) -> Any:  # noqa: ANN401 - the type depends on the hint
+    """Return a JSON value if it has the hinted type, and otherwise null or an empty value."""
+    if get_origin(hint) is Union:
+        hint, _none = get_args(hint)
+        return _conform(hint, value) if _fits(hint, value) else None
+    value = value if _fits(hint, value) else _json_type(hint)()
+    if is_typeddict(hint):
+        return {
+            name: _conform(field, value.get(name))
+            for name, field in _field_types(hint).items()
+            if name in hint.__required_keys__ or _fits(field, value.get(name))
+        }
+    if get_origin(hint) is list:
+        (item,) = get_args(hint)
+        return [_conform(item, each) for each in value if _fits(item, each)]
+    return value
 
 
-def _time(text: str) -> dt.datetime | None:
+def _fits(hint: object, value: object) -> bool:
+    if get_origin(hint) is Union:
+        return any(_fits(each, value) for each in get_args(hint))
+    return type(value) is _json_type(hint) or (hint is float and type(value) is int)
+
+
+def _json_type(hint: object) -> type:
+    """Return the class of the hint's values. A ``Literal`` stands for any text."""
+    kind = dict if is_typeddict(hint) else get_origin(hint) or hint
+    return kind if isinstance(kind, type) else str
+
+
+def parse_time(text: str) -> dt.datetime | None:
+    """Return a time in ISO 8601, which is in UTC unless it has an offset, or None."""
     try:
         time = dt.datetime.fromisoformat(text)
     except ValueError:

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.conventions.quorum import parse_witness
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_short_duration, format_short_size
 from anchor.tui.canvas import Style
+from anchor.tui.model.status import parse_time
 from anchor.tui.text import UNKNOWN, clip, format_count, or_unknown, width_of
 from anchor.tui.views.applications import ApplicationsLine
 from anchor.tui.views.health_banner import NUMERAL_CELLS
@@ -31,9 +33,9 @@ if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Callable, Sequence
 
+    from anchor.documents.status import Peer, Status
     from anchor.tui.canvas import Canvas
     from anchor.tui.model.cluster import Member
-    from anchor.tui.model.status import Peer, Status
     from anchor.tui.model.view_model import ViewModel
     from anchor.tui.views.context import Hint, ViewContext
     from anchor.tui.widgets import Text
@@ -125,7 +127,7 @@ def draw_node(canvas: Canvas, model: ViewModel, member_id: str) -> None:
         return
     y += _draw_details(canvas.part(0, y, canvas.width, canvas.height - y), status, model.clock)
     y += gap
-    peer_rows = 1 + len(status.peers)
+    peer_rows = 1 + len(status["peers"])
     free_rows = canvas.height - y - peer_rows - gap
     if free_rows >= 2:
         rows = min(MAX_CHART_ROWS, free_rows)
@@ -143,7 +145,7 @@ def _draw_heading(canvas: Canvas, member: Member) -> None:
     x = canvas.put(x, 0, *role_text(member)) + 2
     x = canvas.put(x, 0, *state_text(member)) + 2
     if member.status is not None:
-        addresses = f"clients {member.status.http_address}  nodes {member.status.address}"
+        addresses = f"clients {member.status['http_address']}  nodes {member.status['address']}"
         if x + width_of(addresses) <= canvas.width:
             canvas.put_right(canvas.width, 0, addresses, Style.FAINT)
 
@@ -168,34 +170,34 @@ def _draw_column(canvas: Canvas, details: Sequence[Detail]) -> None:
 
 
 def _log_details(status: Status, clock: dt.datetime) -> list[Detail]:
-    index, taken = status.snapshot_index, status.snapshot_time
+    index, taken = status["snapshot_index"], parse_time(status["snapshot_time"] or "")
+    witness = parse_witness(status.get("witness"))
     age = taken and format_short_duration((clock - taken).total_seconds())
     return [
-        ("committed", format_count(status.commit_index)),
-        ("applied", format_count(status.applied_index)),
-        ("last entry", format_count(status.last_log_index)),
-        ("first entry", format_count(status.first_log_index)),
+        ("committed", format_count(status["commit_index"])),
+        ("applied", format_count(status["applied_index"])),
+        ("last entry", format_count(status["last_log_index"])),
+        ("first entry", format_count(status["first_log_index"])),
         ("snapshot", f"up to {format_count(index)}" if index else "none"),
         ("taken", f"{age} ago" if age else UNKNOWN),
-        ("term", format_count(status.term)),
-        *([("witness", witness_state(status.witness))] if status.witness else []),
+        ("term", format_count(status["term"])),
+        *([("witness", witness_state(witness))] if witness else []),
     ]
 
 
 def _machine_details(status: Status) -> list[Detail]:
-    disk, used = status.disk, status.disk.used_bytes
-    quota = f" of {format_short_size(disk.quota_bytes)} allowed" if disk.quota_bytes else ""
-    protocol = "" if status.protocol_version is None else f", protocol {status.protocol_version}"
+    disk = status["disk"]
+    quota = f" of {format_short_size(disk['quota_bytes'])} allowed" if disk["quota_bytes"] else ""
     return [
-        ("data", UNKNOWN if used is None else f"about {format_short_size(used)}{quota}"),
-        ("disk used", or_unknown(format_short_size, disk.directory_bytes)),
-        ("disk free", or_unknown(format_short_size, disk.free_bytes)),
-        ("in reserve", or_unknown(format_short_size, disk.reserve_bytes)),
-        ("sessions", format_count(status.sessions)),
-        ("version", f"{status.version or UNKNOWN}{protocol}"),
-        ("up for", or_unknown(format_short_duration, status.uptime_seconds)),
-        ("cluster", status.cluster_id or UNKNOWN),
-        *_certificate_details(status.certificate_days_left),
+        ("data", f"about {format_short_size(disk['used_bytes'])}{quota}"),
+        ("disk used", or_unknown(format_short_size, disk["directory_bytes"])),
+        ("disk free", format_short_size(disk["free_bytes"])),
+        ("in reserve", format_short_size(disk["reserve_bytes"])),
+        ("sessions", format_count(status["sessions"])),
+        ("version", f"{status['version'] or UNKNOWN}, protocol {status['protocol_version']}"),
+        ("up for", format_short_duration(status["uptime_seconds"])),
+        ("cluster", status["cluster_id"] or UNKNOWN),
+        *_certificate_details(status.get("certificate_days_left")),
     ]
 
 
@@ -208,25 +210,25 @@ def _certificate_details(days_left: float | None) -> list[Detail]:
 
 def _draw_peers(canvas: Canvas, status: Status) -> None:
     """Draw the other members as this one sees them."""
-    peers = status.peers
+    peers = status["peers"]
 
     def texts(cell: Callable[[Peer], str]) -> list[Text]:
-        return [(cell(peer), Style.PLAIN if peer.is_connected else Style.FAINT) for peer in peers]
+        return [(cell(peer), Style.PLAIN if peer["connected"] else Style.FAINT) for peer in peers]
 
     def role(peer: Peer) -> str:
-        return UNKNOWN if peer.is_connected is False and peer.role == "follower" else peer.role
+        return UNKNOWN if not peer["connected"] and peer["role"] == "follower" else peer["role"]
 
-    connected = {True: ("yes", Style.PLAIN), False: ("no", Style.BAD), None: (UNKNOWN, Style.FAINT)}
+    connected = {True: ("yes", Style.PLAIN), False: ("no", Style.BAD)}
     columns = [
-        Column("PEER", texts(lambda peer: peer.id), 99, align_right=False, max_width=16),
+        Column("PEER", texts(lambda peer: peer["id"]), 99, align_right=False, max_width=16),
         Column("ROLE", texts(role), 80, align_right=False),
         Column(
-            "CONNECTED", [connected[peer.is_connected] for peer in peers], 90, align_right=False
+            "CONNECTED", [connected[peer["connected"]] for peer in peers], 90, align_right=False
         ),
-        Column("MATCH", texts(lambda peer: format_count(peer.match_index)), 70),
+        Column("MATCH", texts(lambda peer: format_count(peer["match_index"])), 70),
         Column("SEEN", texts(last_contact), 60, min_width=5),
         Column("RTT", texts(round_trip), 50, min_width=6),
-        Column("PEER ADDR", texts(lambda peer: peer.address), 20, align_right=False),
-        Column("CLIENT ADDR", texts(lambda peer: peer.http_address), 30, align_right=False),
+        Column("PEER ADDR", texts(lambda peer: peer["address"]), 20, align_right=False),
+        Column("CLIENT ADDR", texts(lambda peer: peer["http_address"]), 30, align_right=False),
     ]
     draw_table(canvas, columns)

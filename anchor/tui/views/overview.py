@@ -6,7 +6,7 @@ The panels show replication, request rates and events.
 from __future__ import annotations
 
 from statistics import median
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from anchor.conventions.units import format_short_duration, format_short_latency, format_short_size
 from anchor.tui.canvas import Style
@@ -30,10 +30,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from anchor.conventions.quorum import WitnessStatus
+    from anchor.documents.status import Peer
     from anchor.tui.canvas import Canvas
     from anchor.tui.model.cluster import Member
     from anchor.tui.model.rates import ClusterRates, RequestStats
-    from anchor.tui.model.status import Peer
     from anchor.tui.model.view_model import ViewModel
     from anchor.tui.widgets import Text
 
@@ -135,8 +135,8 @@ def _columns(members: Sequence[Member]) -> list[Column]:
 
     states = [state_text(member) for member in members]
 
-    def index(name: str) -> list[Text]:
-        return texts(lambda member: format_count(getattr(member.status, name, None)))
+    def index(name: Literal["term", "commit_index", "applied_index"]) -> list[Text]:
+        return texts(lambda member: format_count(member.status[name] if member.status else None))
 
     # A gap of one suffices next to a column that is usually wider than its content.
     return [
@@ -154,7 +154,9 @@ def _columns(members: Sequence[Member]) -> list[Column]:
         Column("SEEN", texts(_last_contact_cell), 60, min_width=5),
         Column("RTT", texts(_round_trip_cell), 55, min_width=6, gap=1),
         Column("DISK", texts(_disk), 45, min_width=8),
-        Column("VERSION", texts(lambda member: member.status.version if member.status else ""), 20),
+        Column(
+            "VERSION", texts(lambda member: member.status["version"] if member.status else ""), 20
+        ),
     ]
 
 
@@ -187,7 +189,7 @@ def _round_trip_cell(member: Member) -> str:
 
 def last_contact(peer: Peer | None) -> str:
     """Format the time since the last message from a peer; within a heartbeat it is "now"."""
-    contact_ms = peer.last_contact_ms if peer else None
+    contact_ms = peer["last_contact_ms"] if peer else None
     return (
         "now"
         if contact_ms is not None and contact_ms < NOW_MS
@@ -197,7 +199,7 @@ def last_contact(peer: Peer | None) -> str:
 
 def round_trip(peer: Peer | None) -> str:
     """Format the round-trip time to a peer."""
-    trip_ms = peer.round_trip_ms if peer else None
+    trip_ms = peer["round_trip_ms"] if peer else None
     if trip_ms is None or trip_ms >= 100:
         return or_unknown(format_short_latency, trip_ms)
     return f"{trip_ms:.{1 if trip_ms < 0.95 else 0}f} ms"  # more digits would flicker
@@ -205,7 +207,7 @@ def round_trip(peer: Peer | None) -> str:
 
 def _disk(member: Member) -> str:
     return or_unknown(
-        format_short_size, member.status.disk.directory_bytes if member.status else None
+        format_short_size, member.status["disk"]["directory_bytes"] if member.status else None
     )
 
 

@@ -42,13 +42,6 @@ def test_every_query_parameter_is_described(store):
     assert compared > 10
 
 
-def test_every_field_of_the_status_is_described(store):
-    status = SecuredApp(store).request("admin", "GET", "/status").json
-    parts = status, status["disk"], status["backup"], status["requests"]
-    schemas = str(served_document()["components"]["schemas"])
-    assert [name for part in parts for name in part if f"{name!r}: {{" not in schemas] == [], HINT
-
-
 @pytest.mark.system
 def test_anyone_can_read_the_document_and_it_is_valid(store):
     from openapi_spec_validator import OpenAPIV31SpecValidator  # noqa: PLC0415 - slow

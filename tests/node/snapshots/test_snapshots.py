@@ -182,7 +182,7 @@ def test_entries_applied_during_a_flush_are_not_recorded_as_durable(
 
     monkeypatch.setattr(member.directory.state, "flush", flush_while_entries_are_applied)
     member.snapshots.shorten_log()
-    assert member.snapshots.status()["snapshot_index"] == 30
+    assert member.snapshots.newest.last_included_index == 30
     assert member.first_index <= 31
 
 
@@ -215,7 +215,7 @@ def test_taken_snapshot_is_held_until_released(member: Member) -> None:
     member.grow(5)
     held = member.snapshots.take()
     assert held.snapshot.metadata.last_included_index == 5
-    assert member.snapshots.status()["snapshot_index"] == 5
+    assert member.snapshots.newest.last_included_index == 5
     with member.snapshots.take() as again:  # nothing has changed, so it is reused
         assert again.snapshot == held.snapshot
     for last_index in (6, 7, 8):
@@ -356,7 +356,7 @@ def test_replaced_state_is_deleted_only_after_the_switch_is_durable(
     run_until(lambda: not replaced.exists(), 60)
     for _ in range(3):
         member.snapshots.scrub()
-    assert member.snapshots.status()["snapshot_index"] == 30
+    assert member.snapshots.newest.last_included_index == 30
     assert member.first_index == 31
 
 

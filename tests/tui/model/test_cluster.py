@@ -94,7 +94,7 @@ def test_a_member_that_only_its_peers_reach_is_up() -> None:
 
 def test_a_leader_of_an_older_term_is_ignored() -> None:
     old = parse_status(status("node2", "node2", {"node1": 0, "node3": 0}))
-    new = replace(parse_status(status("node1", "node1", {"node2": 0, "node3": 0})), term=8)
+    new = parse_status(status("node1", "node1", {"node2": 0, "node3": 0})) | {"term": 8}
     cluster = build_cluster([Sample("a", old, NOW), Sample("b", new, NOW)], NOW)
     assert (cluster.leader_id, cluster.term) == ("node1", 8)
 
@@ -118,7 +118,7 @@ def test_the_most_severe_state_of_a_member_is_shown() -> None:
 
 
 def test_nodes_of_another_cluster_are_ignored() -> None:
-    other = replace(parse_status(status("node9", "node9", {})), cluster_id="c2")
+    other = parse_status(status("node9", "node9", {})) | {"cluster_id": "c2"}
     cluster = build_cluster([*samples("node2", THREE), Sample("x", other, NOW)], NOW)
     assert [member.id for member in cluster.members] == ["node1", "node2", "node3"]
 
@@ -126,7 +126,7 @@ def test_nodes_of_another_cluster_are_ignored() -> None:
 def test_a_node_in_the_wrong_cluster_does_not_hide_the_right_one() -> None:
     """Even if it is the first endpoint and leads a cluster of one."""
     alone = parse_status(status("node1", "node1", {}) | {"wrong_cluster": "it is missed"})
-    first = Sample("x", replace(alone, cluster_id="c2"), NOW)
+    first = Sample("x", alone | {"cluster_id": "c2"}, NOW)
     cluster = build_cluster([first, *samples("node2", THREE)], NOW)
     assert [member.id for member in cluster.members] == ["node1", "node2", "node3"]
     assert cluster.leader_id == "node2"

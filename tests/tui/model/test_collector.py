@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from anchor.documents.status import Status
 from anchor.tui.model.collector import Collector
 from anchor.tui.model.poller import EventsReceived, PollFailed, StatusReceived
 from anchor.tui.model.rates import ClusterRates, RequestStats, total_of
-from anchor.tui.model.status import Event, Requests, Status, parse_events, parse_status
+from anchor.tui.model.status import Event, parse_events, parse_status
 from anchor.tui.views.events import without_duplicates
 from tests.tui.clusters import CLOCK, NOW, parse_event, status
 
@@ -114,9 +115,9 @@ def test_rates_are_derived_from_counters_across_restarts_and_gaps() -> None:
 def test_cluster_rates_are_summed_and_latency_is_that_of_the_slowest_node() -> None:
     rates = ClusterRates()
     for node_id, writes in (("node1", 10), ("node2", 30)):
-        rates.record(node_id, NOW, Requests(writes=0))
+        rates.record(node_id, NOW, parse_status({})["requests"])
         response = {"requests": {"writes": writes, "write_ms": {"p50": 1.0, "p99": writes}}}
-        rates.record(node_id, NOW + 1, parse_status(response).requests)
+        rates.record(node_id, NOW + 1, parse_status(response)["requests"])
     total = total_of(rates.writes)
     assert (total.rate, total.p50_ms, total.p99_ms) == (40, 1.0, 30)
     rates.mark_unreachable("node2")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.cli.commands.monitor.status import (
     PROBE_TIMEOUT_SECONDS,
@@ -16,7 +16,7 @@ from anchor.cli.options.options import switch
 from anchor.cli.parse.subcommands import CommandLine, Subcommand
 from anchor.cli.remote.routes import await_lookup, run_all
 from anchor.cli.terminal.errors import fail, print_error
-from anchor.cli.terminal.output import NO_LEADER, OK, print_ok, table, write, write_json
+from anchor.cli.terminal.output import NO_LEADER, OK, Row, print_ok, table, write, write_json
 from anchor.client import Client, ClientError, internal
 from anchor.conventions.effects import Effect
 from anchor.conventions.text import printable
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.documents.members import Leader, ListedMember, Members
+    from anchor.documents.status import Status
 
 MEMBERSHIP_TIMEOUT_MS = 35_000
 """Exceeds the node's 30 s timeout for a membership change, so that its response arrives."""
@@ -33,24 +35,25 @@ MEMBERSHIP_TIMEOUT_MS = 35_000
 def members(client: Client, plan: RunSubcommand) -> int:
     """Print one row per member, and one for the witness."""
     member_list = client.members()
-    statuses = _add_versions(client, member_list)
+    statuses = _statuses_of(client, member_list)
+    versions = {member_id: status.get("version") for member_id, status in statuses.items()}
     if plan.as_json:
-        write_json(member_list)
+        write_json([_with_version(member, versions) for member in member_list])
         return _exit_code(member_list)
-    rows = [
+    rows: list[Row] = [
         (
             member.get("id"),
             member.get("role"),
-            {True: "yes", False: "no"}.get(member.get("connected")),  # type: ignore[arg-type]
+            {True: "yes", False: "no"}.get(member.get("connected")),
             member.get("match_index"),
             member.get("lag"),
             member.get("address"),
             member.get("http_address"),
-            member.get("version"),
+            versions.get(member.get("id")),
         )
         for member in member_list
     ]
-    if witness := warn_about_witness("members", statuses):
+    if witness := warn_about_witness("members", [*statuses.values()]):
         role = "witness" if witness.matters else "witness (no vote)"
         connected = "no" if witness.problem else "yes"
         rows.append((None, role, connected, None, None, witness.location, None, None))
@@ -60,22 +63,25 @@ def members(client: Client, plan: RunSubcommand) -> int:
     return _exit_code(member_list)
 
 
-def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Add the version of each member that is reachable from here, and return their statuses."""
+def _with_version(member: ListedMember, versions: Mapping[str, str]) -> Mapping[str, object]:
+    return {**member, "version": versions[member["id"]]} if member.get("id") in versions else member
+
+
+def _statuses_of(client: Client, members: Sequence[ListedMember]) -> dict[str, Status]:
+    """Return the status of each member that is reachable from here, by its ID."""
     with suppress(ClientError):
         if not internal.may_see_state(client, PROBE_TIMEOUT_SECONDS):
-            return []
-    statuses = []
+            return {}
+    statuses = {}
     by_endpoint = {str(each["http_address"]): each for each in members if each.get("http_address")}
     run_all(partial(await_lookup, client, endpoint) for endpoint in by_endpoint)
     for endpoint, status in fetch_statuses(client, PROBE_TIMEOUT_SECONDS, by_endpoint).items():
         if isinstance(status, dict) and status.get("node_id") == by_endpoint[endpoint].get("id"):
-            by_endpoint[endpoint]["version"] = status.get("version")
-            statuses.append(status)
+            statuses[status.get("node_id")] = status
     return statuses
 
 
-def _exit_code(members: Sequence[Mapping[str, Any]]) -> int:
+def _exit_code(members: Sequence[ListedMember]) -> int:
     """Return the exit code, and warn if the list does not come from a leader."""
     if any(member.get("role") == "leader" for member in members):
         return OK
@@ -131,7 +137,7 @@ def _known_ids(client: Client) -> set[str]:
 def _vacancies(client: Client) -> list[str]:
     """Return the automatically removed voters, or none if they cannot be fetched quickly."""
     try:
-        view = client.administer("GET", "/members", timeout=PROBE_TIMEOUT_SECONDS)
+        view: Members = client.administer("GET", "/members", timeout=PROBE_TIMEOUT_SECONDS)
     except ClientError:
         return []
     return list(view.get("vacancies", ()))
@@ -153,7 +159,7 @@ def transfer(client: Client, plan: RunSubcommand) -> int:
     return _show_leader(client.transfer_leadership(*plan.operands), plan)
 
 
-def _show_leader(leader: Mapping[str, Any], plan: RunSubcommand) -> int:
+def _show_leader(leader: Leader, plan: RunSubcommand) -> int:
     if plan.as_json:
         write_json(leader)
     else:

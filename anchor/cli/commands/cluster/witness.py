@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.cli.commands.cluster.members import MEMBERSHIP_TIMEOUT_MS
 from anchor.cli.options import value_types
@@ -18,13 +18,14 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
+    from anchor.documents.status import Witness, WitnessViews
 
 FORCE_SWITCH = switch("force", "overwrite the record of another cluster")
 
 
 def status(client: Client, plan: RunSubcommand) -> int:
     """Print each member's view of the witness."""
-    document = fetch(client, "/witness")
+    document: WitnessViews = fetch(client, "/witness")
     with reading("/witness"):
         views = {each["id"]: each["witness"] for each in document["members"] if each["witness"]}
         text = _describe(document, views) if views else "The cluster has no witness.\n"
@@ -42,7 +43,7 @@ def _slowness(view: object) -> str:
     return (parse_witness(view) or WitnessStatus()).slowness
 
 
-def _describe(document: Mapping[str, Any], views: Mapping[str, Any]) -> str:
+def _describe(document: WitnessViews, views: Mapping[str, Witness]) -> str:
     rows: list[tuple[object, ...]] = [
         (name, view["state"], view["version"], view["term"], view["location"])
         for name, view in views.items()

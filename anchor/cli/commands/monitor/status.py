@@ -6,7 +6,7 @@ import errno
 import time
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
@@ -27,17 +27,20 @@ from anchor.cli.terminal.output import (
 )
 from anchor.client import Client, ClientError, Refused, Unreachable, internal
 from anchor.client.core.backoff import Delays
+from anchor.client.core.operations.cluster import peers_in
 from anchor.client.core.retry import MEMBERS
 from anchor.client.http.endpoints import host_and_port
 from anchor.client.http.resolver import name_of
-from anchor.client.http.responses import json_object
+from anchor.client.http.responses import json_document
 from anchor.conventions.quorum import WitnessStatus, combine_witness, parse_witness
 from anchor.system.listening import is_ipv6_only
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from anchor.cli.parse.actions import RunSubcommand
+    from anchor.documents.members import Members
+    from anchor.documents.status import RestoreCheck, Status
 
 WAIT_OPTION = Option(
     "wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), OWN,
@@ -61,12 +64,11 @@ def status(client: Client, plan: RunSubcommand) -> int:
         write_json(shown)
     else:
         write(_status_table(results).encode())
-    for endpoint, result in results.items():
-        if isinstance(result, dict) and (reason := result.get("wrong_cluster")):
-            fail("status", f"{endpoint}: {reason}", ERROR)
-        for problem in _backup_problems(result):
+    statuses = {endpoint: each for endpoint, each in results.items() if isinstance(each, dict)}
+    for endpoint, each in statuses.items():
+        for problem in filter(None, (each.get("wrong_cluster"), *_backup_problems(each))):
             fail("status", f"{endpoint}: {problem}", ERROR)
-    responses = [result for result in results.values() if isinstance(result, dict)]
+    responses = [*statuses.values()]
     warn_about_witness("status", responses)
     errors = [result for result in results.values() if isinstance(result, ClientError)]
     if unreachable := [error for error in errors if isinstance(error, Unreachable)]:
@@ -85,18 +87,17 @@ _STATUS_HEADINGS = ("ENDPOINT", "NODE", "ROLE", "LEADER", "TERM", "COMMIT", "APP
                     "VERSION")  # fmt: skip
 
 
-def _status_table(results: dict[str, dict[str, Any] | ClientError]) -> str:
+def _status_table(results: dict[str, Status | ClientError]) -> str:
     """Format the statuses, with the witness and the archive if any node has them."""
     headings = [*_STATUS_HEADINGS]
     rows = [_status_row(endpoint, result) for endpoint, result in results.items()]
-    statuses = [result if isinstance(result, dict) else {} for result in results.values()]
     optional = {
         "WITNESS": _witness_cell,
         "ARCHIVE LAG": _archive_cell,
         "RESTORE CHECK": _restore_cell,
     }
     for heading, cell_of in optional.items():
-        cells = [cell_of(each) for each in statuses]
+        cells = [cell_of(each) if isinstance(each, dict) else None for each in results.values()]
         if any(cells):
             rows = [  # the row of an error is short
                 (*row, cell) if len(row) == len(headings) else row
@@ -106,27 +107,27 @@ def _status_table(results: dict[str, dict[str, Any] | ClientError]) -> str:
     return table(headings, rows)
 
 
-def _witness_cell(status: dict[str, Any]) -> str | None:
+def _witness_cell(status: Status) -> str | None:
     if (witness := parse_witness(status.get("witness"))) is None:
         return None
     return witness.state if witness.matters else f"{witness.state} (no vote)"
 
 
-def _archive_cell(status: dict[str, Any]) -> str | None:
-    lag = _field_of(status, "archive").get("lag_seconds")
+def _archive_cell(status: Status) -> str | None:
+    lag = archive.get("lag_seconds") if (archive := _if_object(status.get("archive"))) else None
     return None if lag is None else f"{lag} s"
 
 
-def _restore_cell(status: dict[str, Any]) -> str | None:
+def _restore_cell(status: Status) -> str | None:
     """Return when the restore check last passed."""
-    if not (check := _field_of(_field_of(status, "archive"), "restore_check")):
+    if not (check := _restore_check_of(status)):
         return None
     method = " (checksums only)" if check.get("method") == "checksums" else ""
     failure = ", failing" if check.get("failure") else ""
     return f"{check.get('time') or 'not yet'}{method}{failure}"
 
 
-def warn_about_witness(subcommand: str, statuses: Sequence[dict[str, Any]]) -> WitnessStatus | None:
+def warn_about_witness(subcommand: str, statuses: Sequence[Status]) -> WitnessStatus | None:
     """Print what is wrong with the witness or the redundancy, and return the witness."""
     views = {str(each.get("node_id")): parse_witness(each.get("witness")) for each in statuses}
     leaders = (each["leader_id"] for each in statuses if knows_leader(each))
@@ -142,29 +143,33 @@ def warn_about_witness(subcommand: str, statuses: Sequence[dict[str, Any]]) -> W
     return witness
 
 
-def _field_of(document: object, name: str) -> dict[str, Any]:
-    field = document.get(name) if isinstance(document, dict) else None
-    return field if isinstance(field, dict) else {}
+def _if_object[T](field: T) -> T | None:
+    """Return a field that is declared as an object, unless a foreign server sent something else."""
+    return field if isinstance(field, dict) else None
 
 
-def _backup_problems(result: dict[str, Any] | ClientError) -> list[str]:
-    archive = _field_of(result, "archive")
-    awaited = archive.get("waiting_for")
-    failure = _field_of(archive, "restore_check").get("failure")
-    problems = (
-        archive.get("failure") or _field_of(result, "backup").get("failure"),
-        awaited and not archive.get("failure") and f"continuous backup waits for {awaited}",
-        failure and f"the restore check failed: {failure}",
-    )
-    return [str(each) for each in problems if each]
+def _restore_check_of(status: Status) -> RestoreCheck | None:
+    archive = _if_object(status.get("archive"))
+    return _if_object(archive.get("restore_check")) if archive else None
 
 
-def _status_row(endpoint: str, result: dict[str, Any] | ClientError) -> Row:
+def _backup_problems(status: Status) -> Iterator[str]:
+    archive, check = _if_object(status.get("archive")), _restore_check_of(status)
+    if archive and archive.get("failure"):
+        yield str(archive["failure"])
+    else:
+        if (backup := _if_object(status.get("backup"))) and backup.get("failure"):
+            yield str(backup["failure"])
+        if archive and archive.get("waiting_for"):
+            yield f"continuous backup waits for {archive['waiting_for']}"
+    if check and check.get("failure"):
+        yield f"the restore check failed: {check['failure']}"
+
+
+def _status_row(endpoint: str, result: Status | ClientError) -> Row:
     if isinstance(result, ClientError):
         return (endpoint, str(result).removeprefix(f"{endpoint}: ").removeprefix(f"{endpoint} "))
-    peers = result.get("peers")
-    ids = {peer.get("id") for peer in peers} if isinstance(peers, list) else set()
-    ids.add(result.get("node_id"))
+    ids = {result.get("node_id"), *(peer.get("id") for peer in peers_in(result))}
     return (
         endpoint, result.get("node_id"), result.get("role"), result.get("leader_id"),
         result.get("term"), result.get("commit_index"), result.get("applied_index"), len(ids),
@@ -211,10 +216,10 @@ def _readiness_failure(
 
 def fetch_statuses(
     client: Client, timeout: float | None = None, endpoints: Iterable[str] | None = None
-) -> dict[str, dict[str, Any] | ClientError]:
+) -> dict[str, Status | ClientError]:
     """Fetch all statuses concurrently, so that unreachable endpoints time out together."""
     endpoints = client.endpoints if endpoints is None else tuple(endpoints)
-    results: dict[str, dict[str, Any] | ClientError] = {}
+    results: dict[str, Status | ClientError] = {}
 
     def fetch(endpoint: str) -> None:
         try:
@@ -228,17 +233,18 @@ def fetch_statuses(
 
 def is_leaderless(client: Client) -> bool:
     """Return whether some nodes respond but none of them knows a leader. Any user may ask."""
-    seconds, views = min(client.timeout, PROBE_TIMEOUT_SECONDS), []
+    seconds = min(client.timeout, PROBE_TIMEOUT_SECONDS)
+    views: list[Members] = []
 
     def fetch(endpoint: str) -> None:
         with suppress(ClientError):
-            views.append(json_object(internal.send_once(client, endpoint, MEMBERS, seconds)))
+            views.append(json_document(internal.send_once(client, endpoint, MEMBERS, seconds)))
 
     run_all(partial(fetch, endpoint) for endpoint in client.endpoints)
-    return bool(views) and not any(map(knows_leader, views))
+    return bool(views) and not any(view.get("leader_id") for view in views)
 
 
-def knows_leader(status: dict[str, Any]) -> bool:
+def knows_leader(status: Status) -> bool:
     """Return whether the node knows a leader and belongs to the right cluster."""
     return bool(status.get("leader_id")) and not status.get("wrong_cluster")
 

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from anchor.client import Client
+    from anchor.documents.status import Status
 
 _MEMBER_FILES = {"metrics.txt": "/metrics", "events.json": "/events", "version.json": "/version"}
 _CLUSTER_FILES = {
@@ -78,7 +79,7 @@ class _Contents:
         self._client = client
         self.files: dict[str, object] = {}
         self.errors: dict[str, str] = {}
-        self._statuses: dict[str, dict[str, Any]] = {}  # by endpoint
+        self._statuses: dict[str, Status] = {}  # by endpoint
 
     def collect(self, reports: Mapping[str, Any]) -> None:
         for member_id, report in reports.items():

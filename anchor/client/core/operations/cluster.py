@@ -16,12 +16,14 @@ from anchor.client.errors import ClientError, Refused
 from anchor.client.http.arguments import to_revision, to_wait, wrong_type
 from anchor.client.http.connections import ConnectionBroken, NotSent, Request
 from anchor.client.http.log_index import LogIndex
-from anchor.client.http.responses import TryAgain, json_object, read_grants_in
+from anchor.client.http.responses import TryAgain, json_document, json_object, read_grants_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.client.http.connections import Response
+    from anchor.documents.members import Leader, ListedMember, Members
+    from anchor.documents.status import Peer, Status
 
 LEADER_STATUS_SECONDS = 1.0
 
@@ -34,13 +36,14 @@ class ClusterOperations(BaseOperations):
 
     _has_credentials: bool
 
-    async def status(
-        self, endpoint: str | None = None, *, timeout: float | None = None
-    ) -> dict[str, Any]:
+    async def status(self, endpoint: str | None = None, *, timeout: float | None = None) -> Status:
         """Return the status of the node at ``endpoint``, or of any node."""
         if endpoint is None:
-            return json_object(await self._call(STATUS, timeout))
-        return json_object(await self._send_once(endpoint, STATUS, self._seconds(timeout)))
+            response = await self._call(STATUS, timeout)
+        else:
+            response = await self._send_once(endpoint, STATUS, self._seconds(timeout))
+        status: Status = json_document(response)
+        return status
 
     async def ping(self, endpoint: str) -> Literal[True]:
         """Return True if the endpoint responds promptly, or raise ConnectionBroken."""
@@ -70,7 +73,7 @@ class ClusterOperations(BaseOperations):
         request = Request("GET", f"/events?since={since}&wait={round(wait, 3):g}")
         return json_object(await self._send_once(endpoint, request, wait + self._seconds(None)))
 
-    async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
+    async def members(self, *, timeout: float | None = None) -> list[ListedMember]:
         """List the members, as seen by the leader if it is reachable.
 
         Each has at least ``id``, ``role`` and ``connected``. Only the leader reports
@@ -80,7 +83,9 @@ class ClusterOperations(BaseOperations):
         budget = self._budget(timeout)
         status = await self._caller.status_if_allowed(lambda request: self._send(request, budget))
         if status is None:
-            result = json_object(await self._send(MEMBERS, budget))  # allowed for any user
+            result: Members = json_document(
+                await self._send(MEMBERS, budget)
+            )  # allowed for any user
             return list(result.get("members", ()))
         if reason := status.get("wrong_cluster"):
             raise Refused("wrong_cluster", str(reason), 503)
@@ -124,16 +129,18 @@ class ClusterOperations(BaseOperations):
             raise wrong_type(members, "members", "a list of dicts")
         await self._post("/members", {"members": list(members), "force": force}, timeout)
 
-    async def leader(self, *, timeout: float | None = None) -> dict[str, Any]:
+    async def leader(self, *, timeout: float | None = None) -> Leader:
         """Return the leader's ``leader_id``, ``http_address`` and ``term``. Raises NoLeader."""
-        return json_object(await self._call(Request("GET", "/leader"), timeout))
+        leader: Leader = json_document(await self._call(Request("GET", "/leader"), timeout))
+        return leader
 
     async def transfer_leadership(
         self, member_id: str = "", *, timeout: float | None = None
-    ) -> dict[str, Any]:
+    ) -> Leader:
         """Transfer leadership to this voter, or to any other; return the new ``leader()``."""
         body = {"id": member_id} if member_id else {}
-        return json_object(await self._post("/leader", body, timeout))
+        leader: Leader = json_document(await self._post("/leader", body, timeout))
+        return leader
 
     async def administer(
         self,
@@ -142,7 +149,7 @@ class ClusterOperations(BaseOperations):
         content: Mapping[str, Any] | None = None,
         *,
         timeout: float | None = None,
-    ) -> dict[str, Any]:
+    ) -> Any:  # noqa: ANN401 - it depends on the route
         """Send a request to a route that has no method, such as one for users; return its JSON."""
         if content is not None and isinstance(content.get("revision"), LogIndex):
             content = {**content, "revision": to_revision(content["revision"], "revision")}
@@ -181,8 +188,8 @@ class ClusterOperations(BaseOperations):
         return await self._call(Request("POST", path, json.dumps(body).encode()), timeout)
 
     async def _status_of_leader(
-        self, leader: str, known_status: dict[str, Any], budget: TimeBudget
-    ) -> dict[str, Any] | None:
+        self, leader: str, known_status: Status, budget: TimeBudget
+    ) -> Status | None:
         """Fetch the leader's status from its advertised address, or from one of the endpoints."""
         advertised = [
             str(peer["http_address"])
@@ -204,11 +211,11 @@ class ClusterOperations(BaseOperations):
         return None
 
 
-def members_in(status: dict[str, Any]) -> list[dict[str, Any]]:
+def members_in(status: Status) -> list[ListedMember]:
     """Return all members, including the node that reported the status."""
-    lag = status.get("replication_lag")
+    lag: object = status.get("replication_lag")
     lags = lag if isinstance(lag, dict) else {}
-    members = [dict(peer) for peer in peers_in(status)]
+    members: list[Any] = [dict(peer) for peer in peers_in(status)]
     if not any(member.get("id") == status.get("node_id") for member in members):
         members.insert(0, _own_member(status))
     for member in members:
@@ -217,13 +224,15 @@ def members_in(status: dict[str, Any]) -> list[dict[str, Any]]:
     return members
 
 
-def peers_in(status: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the other members listed in a status."""
-    peers = status.get("peers")
-    return [peer for peer in peers if isinstance(peer, dict)] if isinstance(peers, list) else []
+def peers_in(status: Status) -> list[Peer]:
+    """Return the other members listed in a status. A foreign server's may be anything."""
+    peers: object = status.get("peers")
+    listed = peers if isinstance(peers, list) else []
+    objects: list[Any] = [peer for peer in listed if isinstance(peer, dict)]
+    return objects
 
 
-def _own_member(status: dict[str, Any]) -> dict[str, Any]:
+def _own_member(status: Status) -> ListedMember:
     """Return the member record of the node that reported the status."""
     return {
         "id": status.get("node_id"),
