@@ -51,7 +51,6 @@ SECTIONS = {
     each.__name__: each
     for each in (apiserver, failover, clients, distance, disks, production, growth, footprint)
 }
-MIN_SAVED_RUNS = 3
 MIN_SAVED_SECONDS = 2.0  # for the workloads
 OWN_DEFAULTS = {  # of a section that is measured alone
     "distance": {"runs": 3, "seconds": 1.0},  # latency varies less than a rate
@@ -202,9 +201,9 @@ def problem_with(arguments: argparse.Namespace) -> str | None:
             "production and footprint"
         )
     is_short = arguments.seconds < MIN_SAVED_SECONDS and names & ROWS.keys()
-    if arguments.save and (is_short or arguments.runs < MIN_SAVED_RUNS):
+    if arguments.save and (is_short or arguments.runs < saved.MIN_RUNS):
         return (
-            f"--save needs at least {MIN_SAVED_RUNS} runs, and for the workloads at least "
+            f"--save needs at least {saved.MIN_RUNS} runs, and for the workloads at least "
             f"{MIN_SAVED_SECONDS:g} s per run"
         )
     return None

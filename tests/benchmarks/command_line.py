@@ -3,7 +3,7 @@
 Each short command runs against a node with TLS and a token, in turns with etcdctl against an etcd
 with TLS and a user. Where etcdctl has no such command, it reads a key. Two more rows start with an
 empty cache: the first ``get`` on a host, and three nodes until a write succeeds, beside three
-members of etcd.
+members of etcd. ``--save`` publishes the results of one file, which this checkout must have built.
 """
 
 import argparse
@@ -16,10 +16,15 @@ import time
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from statistics import median
 
 from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE, NODE_FILES
+from anchor.settings import VERSION
+from tests.benchmarks import page
+from tests.benchmarks.comparison.clusters import Etcd
+from tests.benchmarks.comparison.results import ETCD, OURS, Row
 from tests.benchmarks.harness.wrk import cpu_seconds
+from tests.benchmarks.publishing import saved
+from tests.benchmarks.publishing.commands import SHORT_COMMAND
 from tests.support.cli.short_commands import LINES, Line, prepared_node
 from tests.support.cluster.processes import Cluster
 from tests.support.etcd.servers import EtcdCluster, program
@@ -28,6 +33,7 @@ from tests.support.waiting import eventually
 
 ETCD_TRANSACTION = "\nput other v\n\n\n"
 FIRST_START_SECONDS = 300
+ETCD_SUITE = "sid"  # Debian unstable, from which the other published comparisons take etcd
 
 
 def time_command(arguments, variables, directory, stdin=os.devnull, exit_code=0):
@@ -46,11 +52,17 @@ def time_command(arguments, variables, directory, stdin=os.devnull, exit_code=0)
     return usage.ru_utime + usage.ru_stime
 
 
-def print_row(name, pairs):
-    """Print the median times of anchor and etcd, and the median of their ratios."""
-    own_ms, peer_ms = (1000 * median(each) for each in zip(*pairs, strict=True))
-    ratio = median(own / peer for own, peer in pairs)
-    print(f"{own_ms:6.0f} ms {peer_ms:6.0f} ms {ratio:6.1f}  {name}", flush=True)
+def report(file, name, title, pairs):
+    """Print the median times of anchor and etcd, and that of their ratios, and return the row."""
+    runs = ([{"value": 1000 * seconds} for seconds in each] for each in zip(*pairs, strict=True))
+    row = Row(name, title, 0, dict(zip((OURS, ETCD), runs, strict=True)))
+    times = f"{row.median(OURS):6.0f} ms {row.median(ETCD):6.0f} ms"
+    print(f"{times} {row.paired_ratio('value'):6.1f}  {file.name}: {title}", flush=True)
+    return row
+
+
+def etcd_cluster(directory, count, *flags):
+    return EtcdCluster(directory, count, *flags, etcd=program("etcd", ETCD_SUITE))
 
 
 def with_tls(cluster, pki):
@@ -73,10 +85,10 @@ def with_tls(cluster, pki):
 def prepared_etcd(directory):
     """Run an etcd with the certificate of the prepared node, and yield etcdctl's command."""
     pki = directory / "pki"
-    with with_tls(EtcdCluster(directory, 1, "--bcrypt-cost=4"), pki) as cluster:
+    with with_tls(etcd_cluster(directory, 1, "--bcrypt-cost=4"), pki) as cluster:
         cluster.start()
-        endpoint = cluster.nodes[0].url
-        etcdctl = [program("etcdctl"), f"--endpoints={endpoint}", f"--cacert={pki / CA_FILE}"]
+        connection = f"--endpoints={cluster.nodes[0].url}", f"--cacert={pki / CA_FILE}"
+        etcdctl = [program("etcdctl", ETCD_SUITE), *connection]
         for line in ("put app/k v", "user add root:pw", "user grant-role root root", "auth enable"):
             subprocess.run([*etcdctl, *line.split()], check=True, capture_output=True)
         (directory / "etcd.txn").write_text(ETCD_TRANSACTION)
@@ -100,10 +112,10 @@ def compare_commands(directory, variables, etcdctl, options):
         for file in options.files:
             own(file, line)  # The first run may unpack what the command needs.
             pairs = [(own(file, line), peer(line)) for _ in range(options.runs)]
-            print_row(f"{file.name} {line.text}", pairs)
+            yield report(file, SHORT_COMMAND, line.text, pairs)
     for file in options.files if options.first_runs else ():
         pairs = [(first_get(file), peer(LINES[0])) for _ in range(options.first_runs)]
-        print_row(f"{file.name}: the first get on a host", pairs)
+        yield report(file, "first-get", "The first `get` on a host", pairs)
 
 
 def time_first_write(cluster, start, *request):
@@ -146,14 +158,15 @@ def compare_first_starts(file, runs):
             nodes = with_tls(Cluster(directory, 3), pki)
             own = time_first_write(nodes, partial(start_on_new_host, file), "PUT", "/kv/k", b"v")
             put = "POST", "/v3/kv/put", b'{"key": "aw=="}'
-            members = with_tls(EtcdCluster(directory, 3), pki)
+            members = with_tls(etcd_cluster(directory, 3), pki)
             peer = time_first_write(members, lambda member: member.start(), *put)
             results.append([*zip(own, peer, strict=True)])
-    for kind, pairs in zip(("CPU", "elapsed"), zip(*results, strict=True), strict=True):
-        print_row(f"{file.name}: the first start of three nodes, {kind} time", pairs)
+    cpu, elapsed = zip(*results, strict=True)
+    yield report(file, "first-start", "The first start of three nodes", cpu)
+    yield report(file, "first-start-elapsed", "The same start, in elapsed time", elapsed)
 
 
-def main():
+def parse():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("files", nargs="+", type=lambda text: Path(text).absolute(), metavar="FILE")
     parser.add_argument("--runs", type=int, default=15)
@@ -163,15 +176,36 @@ def main():
         help="how the timed commands start",
     )  # fmt: skip
     parser.add_argument("--path", default="/usr/bin:/bin", help="where to find python3 and true")
+    parser.add_argument("--save", action="store_true", help="replace the published figures")
     options = parser.parse_args()
-    print("   anchor      etcd  ratio")
+    if options.save:
+        enough_runs = min(options.runs, options.first_runs) >= saved.MIN_RUNS
+        if len(options.files) > 1 or options.only or not enough_runs:
+            parser.error(f"--save needs one FILE, all commands and at least {saved.MIN_RUNS} runs")
+        version = subprocess.check_output([*options.files, "--version"], text=True).split()[1]
+        if version != VERSION:
+            parser.error(f"the file has the version {version}, not {VERSION}: build it again")
+    return options
+
+
+def measure(options):
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
         with prepared_node(directory) as variables, prepared_etcd(directory) as etcdctl:
             host = {"PATH": options.path, "HOME": name}
-            compare_commands(directory, variables | host, etcdctl, options)
+            yield from compare_commands(directory, variables | host, etcdctl, options)
     for file in options.files if options.first_runs else ():
-        compare_first_starts(file, options.first_runs)
+        yield from compare_first_starts(file, options.first_runs)
+
+
+def main():
+    options = parse()
+    print("   anchor      etcd  ratio")
+    rows = list(measure(options))
+    if options.save:
+        etcd = Etcd(Path(program("etcd", ETCD_SUITE))).version()
+        saved.save("commands", rows, saved.Setup.current(etcd, options.runs, seconds=0))
+        page.write()
 
 
 if __name__ == "__main__":

@@ -11,7 +11,15 @@ import re
 from pathlib import Path
 
 from tests.benchmarks.comparison.results import Row
-from tests.benchmarks.publishing import chart, deployments, overload, saved, summary, tables
+from tests.benchmarks.publishing import (
+    chart,
+    commands,
+    deployments,
+    overload,
+    saved,
+    summary,
+    tables,
+)
 from tests.support.cluster.processes import ROOT
 
 PAGES = [
@@ -29,6 +37,7 @@ TABLES = {  # the formatter of each published section
     "distance": tables.latencies,
     "production": deployments.production,
     "overload": overload.tabulate,
+    "commands": commands.tabulate,
 }
 EXCERPTS = {  # further tables, each with its section and its formatter
     "disk-ratios": ("disks", deployments.disk_ratios),
@@ -50,10 +59,11 @@ def blocks() -> dict[str, str]:
         if section in setups:
             found[marker] = tabulate(_rows(section))
     runs = ([f"`{name}`", tables.runs(_rows(name), setup)] for name, setup in setups.items())
-    short = summary.tabulate(_rows(*summary.RATE_SECTIONS), _rows(*summary.COST_SECTIONS))
+    rates, costs = _rows(*summary.RATE_SECTIONS), _rows(*summary.COST_SECTIONS)
     setup, *_ = setups.values()
+    short = summary.overall(rates), summary.rates(rates), summary.costs(costs)
     return found | {
-        "summary": f"{short}\n\n{summary.conditions(setup)}",
+        "summary": "\n\n".join((*short, summary.conditions(setup))),
         "machine": tables.conditions(setup),
         "runs": tables.table(["Section", "Runs of each row and store"], runs),
     }

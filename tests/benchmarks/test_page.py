@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import re
+import shutil
+import sys
 from collections import defaultdict
+from pathlib import Path
 
 import pytest
 
-from tests.benchmarks import page
+from tests.benchmarks import command_line, page
 from tests.benchmarks.comparison.results import DISK, ETCD, FLUSHES, OURS, Row
 from tests.benchmarks.comparison.workloads import draw as draw_workloads
-from tests.benchmarks.publishing import deployments, saved, summary, tables
+from tests.benchmarks.publishing import commands, deployments, saved, summary, tables
 from tests.benchmarks.publishing.chart import draw
 
 pytestmark = pytest.mark.extended
 
 SETUP = saved.Setup("1.2.3", "abc1234", "3.5.0", "2 cores of Abacus", 3, 2)
+# 0.12.0 was published without the times of its commands. Every later version must have them.
+IS_0_12 = saved.load("workloads")[0][1].version == "0.12.0"
 
 
 def compared(name, ours, theirs):
@@ -51,15 +56,15 @@ def test_all_saved_results_come_from_the_same_versions_and_machine():
     assert len(sections) == 1, f"repeat the older sections with --save: {dict(sections)}"
 
 
-@pytest.mark.parametrize("section", page.TABLES)
+@pytest.mark.parametrize("section", [s for s in page.TABLES if not (IS_0_12 and s == "commands")])
 def test_a_published_section_has_results_with_the_same_runs(section):
     assert len({(setup.runs, setup.seconds) for _, setup in saved.load(section)}) == 1
 
 
 def test_the_table_shows_medians_and_their_ratio():
     assert tables.rates(ROWS).splitlines()[2:] == [
-        "| Put | 4 | 12,300 | 1,540 | 7.99 | 8.00 to 56.00 |",
-        "| List | 4 | 1.00 | 2.00 | 0.50 | 0.50 to 3.50 |",
+        "| Put | 4 | 12,300 | 1,540 | 7.99 |",
+        "| List | 4 | 1.00 | 2.00 | 0.50 |",
     ]
 
 
@@ -69,6 +74,11 @@ def test_a_group_has_the_geometric_mean_and_the_extremes_of_its_ratios():
         "| Writes | 2 | 2.00 | 0.50 | 8.00 |",
         "| Reads | 1 | 0.50 | 0.50 | 0.50 |",
     ]
+
+
+@pytest.mark.parametrize("name", ["txn", "mixed", "lock", "lease"])
+def test_every_workload_that_writes_counts_as_a_write(name):
+    assert tables.means([compared(name, 1, 2)]) == {"writes": pytest.approx(0.5)}
 
 
 def test_each_published_ratio_is_the_quotient_of_the_published_rates():
@@ -83,25 +93,63 @@ def test_bytes_written_are_the_mean_over_all_requests():
     for store, written in (OURS, (0, 0, 9)), (ETCD, (14, 14, 14)):
         for run, kilobytes in zip(row.samples[store], written, strict=True):
             run[DISK] = kilobytes
-    assert "| 7.00 | 14.0 |" in tables.costs([row])
+    assert "| Put | 4 | 1.00 to 7.00 | 100,000 | 100,000 | 7.00 | 14.0 |" in tables.costs([row])
     assert str(row).endswith("disk ratio 0.50")
 
 
-def test_the_summary_starts_with_a_journal_and_adds_the_worst_workload():
-    killed = Row("killed", "", 0, {OURS: [{"value": 2}], ETCD: [{"value": 1}]})
-    text = summary.tabulate([*ON_DISKS, *ROWS, compared("get", 2, 3)], [killed])
-    assert text.splitlines()[2:] == [
-        "| Put, 4 clients, ext4 | 9.00/s | 10.0/s |",
-        "| List, 4 clients (anchor's worst of 7 workloads) | 1.00/s | 2.00/s |",
-        "| Get, 4 clients | 2.00/s | 3.00/s |",
-        "| Failover after the leader crashes | 2.00 s | 1.00 s |",
+def test_the_summary_has_the_range_over_all_setups_and_adds_the_worst_workload():
+    rows = [*ROWS, compared("get", 2, 3), compared("count", 9, 1), *ON_DISKS, compared("put", 3, 4)]
+    assert summary.rates(rows).splitlines()[2:] == [
+        "| Put, 4 clients | 0.75 to 7.99 | 4 |",
+        "| List, 4 clients (anchor's worst of 5 workloads) | 0.50 | 1 |",
+        "| Get, 4 clients | 0.67 | 1 |",
+    ]
+    sentence = " ".join(summary.overall([*rows, compared("put-8k-1 on XFS", 3, 5)]).split())
+    assert "writes at 0.60 to 7.99 times etcd's rate, and reads at 0.50 to 0.67 times" in sentence
+
+
+def test_the_summary_has_the_range_of_the_costs_that_were_measured():
+    def cost(name, figure, ours):
+        return Row(name, "", 0, {OURS: [{figure: ours}], ETCD: [{figure: 1}]})
+
+    rows = [cost(f"put-leader at {ms} ms", "p50_ms", ms) for ms in (10, 60, 2)]
+    assert summary.costs([*rows, cost("unplugged", "value", 2)]).splitlines()[2:] == [
+        "| Put on the leader, members 2 to 60 ms apart | 2.00 to 60.0 ms | 1.00 ms |",
+        "| Failover after the leader's host is lost | 2.00 s | 1.00 s |",
     ]
 
 
 def test_every_row_of_the_summary_has_a_saved_result():
     sections = *summary.RATE_SECTIONS, *summary.COST_SECTIONS
-    names = {row.name for section in sections for row, _ in saved.load(section)}
-    assert {*summary.RATES, *summary.COSTS} <= names
+    names = {summary.subject(row) for section in sections for row, _ in saved.load(section)}
+    missing = {*summary.RATES, *summary.COSTS} - names
+    assert missing == ({commands.SHORT_COMMAND} if IS_0_12 else set())
+
+
+def test_saved_times_of_commands_reach_the_manual_and_the_readme(tmp_path, monkeypatch):
+    monkeypatch.setattr(saved, "DIRECTORY", shutil.copytree(saved.DIRECTORY, tmp_path / "results"))
+    file = Path("anchor.pyz")
+    rows = [
+        command_line.report(file, commands.SHORT_COMMAND, "get k", [(0.03, 0.02)]),
+        command_line.report(file, commands.SHORT_COMMAND, "doctor", [(0.15, 0.025)]),
+        command_line.report(file, "first-get", "The first get", [(0.4, 0.02)]),
+    ]
+    saved.save("commands", rows, SETUP)
+    blocks = page.blocks()
+    assert blocks["commands"].splitlines()[2:] == [
+        "| `get k` | 30.0 | 20.0 |",
+        "| Each of 2 short commands | 30.0 to 150 | 20.0 to 25.0 |",
+        "| The first get | 400 | 20.0 |",
+    ]
+    assert "with TLS | 30.0 to 150 ms | 20.0 to 25.0 ms |" in blocks["summary"]
+
+
+@pytest.mark.parametrize("arguments", ["b", "--only get", "--runs 2", "--first-runs 0"])
+def test_only_a_whole_measurement_of_one_file_can_be_saved(arguments, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "argv", ["command_line", "--save", "a", *arguments.split()])
+    with pytest.raises(SystemExit):
+        command_line.parse()
+    assert "--save needs one FILE" in capsys.readouterr().err
 
 
 def test_the_chart_shows_where_etcd_is_ahead():
@@ -145,7 +193,7 @@ def test_later_code_is_not_attributed_to_a_release(monkeypatch, released, change
 
 def test_the_tables_of_the_disks_name_the_file_systems():
     assert deployments.disk_rates(ON_DISKS).splitlines()[2] == (
-        "| Put | 4 | ext4 | 9.00 | 10.0 | 0.90 | 0.90 to 6.30 | 1.00 | 1.00 |"
+        "| Put | 4 | ext4 | 9.00 | 10.0 | 0.90 to 6.30 | 1.00 | 1.00 |"
     )
     assert deployments.disk_ratios(ON_DISKS).splitlines() == [
         "| Ratio with 1 ms per write | ext4 | XFS |",

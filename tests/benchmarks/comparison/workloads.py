@@ -105,29 +105,9 @@ ROWS = {
     "mixed": Workload("mixed", 4),
 }
 GROUPS = {  # Each has a mean. Counting is left out: its ratio alone would raise that of the reads.
-    "writes": (
-        "put-1",
-        "put",
-        "put-4k",
-        "put-20k",
-        "put-64k",
-        "put-1m",
-        "update-1",
-        "update",
-        "update-26k",
-    ),
-    "reads": (
-        "get-1",
-        "get",
-        "page",
-        "list",
-        "page-changing",
-        "list-changing",
-        "get-20k",
-        "list-20k",
-    ),
-    "watches": ("watch",),
-    "locks and discovery": ("lock", "txn", "prefix", "prefix-json", "lease", "mixed"),
+    "writes": [name for name, each in ROWS.items() if not each.is_read_only and name != "watch"],
+    "reads": [name for name, each in ROWS.items() if each.is_read_only and name != "count"],
+    "watches": ["watch"],  # Its rate counts the events, and not the puts that cause them.
 }
 DRAWN_KINDS = "put", "put", "put", "update", "update", "watch"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tests.benchmarks.comparison.results import ETCD, FLUSHES, OURS
-from tests.benchmarks.publishing.tables import both, label, spread_of_ratios, table
+from tests.benchmarks.publishing.tables import both, interval, label, table
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -19,20 +19,19 @@ def file_system(row: Row) -> str:
 
 
 def disk_rates(rows: Sequence[Row]) -> str:
-    """Tabulate the rates, their ratios, and the flushes per request."""
+    """Tabulate the rates, the range of the runs' ratios, and the flushes per request."""
     lines = (
         [
             row.title,
             row.clients,
             file_system(row),
             *both(row, "rate"),
-            f"{row.ratio():.2f}",
-            spread_of_ratios(row),
+            interval(row.ratios()),
             *both(row, FLUSHES),
         ]
         for row in rows
     )
-    head = ["Per second", "Clients", "File system", OURS, ETCD, "Ratio", "Range", "Flushes", ETCD]
+    head = ["Per second", "Clients", "File system", OURS, ETCD, "Range", "Flushes", ETCD]
     return table(head, lines)
 
 

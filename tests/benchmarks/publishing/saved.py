@@ -16,6 +16,7 @@ from tests.support.cluster.processes import ROOT
 from tests.support.released.versions import RELEASED
 
 DIRECTORY = Path(__file__).parent.parent / "results"
+MIN_RUNS = 3  # of a saved row
 _CODE = "--", "anchor", ":!anchor/manual"
 
 

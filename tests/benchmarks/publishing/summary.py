@@ -1,12 +1,19 @@
-"""The README's table, which has a few rows of each comparison with etcd."""
+"""The README's tables, which have a few rows of each comparison with etcd.
+
+A row gives the range over all setups in which it was measured, so that no choice of a setup can
+favour either store.
+"""
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.comparison.results import ETCD, OURS, number
-from tests.benchmarks.publishing.deployments import file_system
-from tests.benchmarks.publishing.tables import label, paragraph, table
+from tests.benchmarks.comparison.deployments import DISK_ROWS
+from tests.benchmarks.comparison.results import ETCD, OURS
+from tests.benchmarks.comparison.workloads import GROUPS
+from tests.benchmarks.publishing.commands import SHORT_COMMAND
+from tests.benchmarks.publishing.tables import interval, label, paragraph, table
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -14,34 +21,67 @@ if TYPE_CHECKING:
     from tests.benchmarks.comparison.results import Row
     from tests.benchmarks.publishing.saved import Setup
 
-RATE_SECTIONS = "disks", "workloads"
-RATES = "put-1 on ext4", "put on ext4", "txn on ext4", "lock on ext4", "get"
-COST_SECTIONS = "distance", "failover", "footprint"
+RATE_SECTIONS = "workloads", "disks", "production"
+RATES = "put-1", "put", "txn", "lock", "get-1", "get"
+COST_SECTIONS = "distance", "failover", "footprint", "commands"
 COSTS = {  # the title, the figure and the unit of each row in which less is better
-    "put-follower at 10 ms": ("Put on a follower, zones 10 ms apart", "p50_ms", " ms"),
-    "put-leader at 10 ms": ("Put on the leader, zones 10 ms apart", "p50_ms", " ms"),
-    "killed": ("Failover after the leader crashes", "value", " s"),
-    "frozen": ("Failover after the leader freezes", "value", " s"),
-    "idle-rss": ("Memory (RSS) of an empty member", "value", " MiB"),
-    "loaded-rss": ("Memory (RSS) with a million small keys", "value", " MiB"),
+    "put-follower": ("Put on a follower, members 2 to 60 ms apart", "p50_ms", "ms"),
+    "put-leader": ("Put on the leader, members 2 to 60 ms apart", "p50_ms", "ms"),
+    "killed": ("Failover after the leader's process is killed", "value", "s"),
+    "unplugged": ("Failover after the leader's host is lost", "value", "s"),
+    "frozen": ("Failover after the leader freezes", "value", "s"),
+    "idle-rss": ("Memory (RSS) of an empty member", "value", "MiB"),
+    "loaded-rss": ("Memory (RSS) with a million small keys", "value", "MiB"),
+    SHORT_COMMAND: ("Start of a command, as CPU time with TLS", "value", "ms"),
 }
 
 
-def tabulate(rates: Sequence[Row], costs: Sequence[Row]) -> str:
-    """Tabulate the chosen rows, and the workload with the lowest ratio on any disk."""
-    worst = min(rates, key=lambda row: row.ratio(), default=None)
+def subject(row: Row) -> str:
+    """Return what a row measures, without the disk or the distance that its name may add."""
+    return re.split(r" (?:on|at) ", row.name)[0]
+
+
+def overall(rows: Sequence[Row]) -> str:
+    """State the lowest and the highest ratio of all writes, and of all reads."""
+    writes, reads = (
+        interval(row.ratio() for row in rows if subject(row) in names)
+        for names in ({*GROUPS["writes"], *DISK_ROWS}, GROUPS["reads"])
+    )
+    return paragraph(
+        f"Depending on the workload and the setup, anchor writes at {writes} times etcd's rate, "
+        f"and reads at {reads} times."
+    )
+
+
+def rates(rows: Sequence[Row]) -> str:
+    """Tabulate the ratios of the chosen workloads, and of the one with the lowest ratio."""
+    worst = subject(min(rows, key=lambda row: row.ratio()))
+    workloads = _by_subject(rows)
     lines = []
-    for row in rates:
-        disk = f", {file_system(row)}" if file_system(row) else ""
-        note = f" (anchor's worst of {len(rates)} workloads)" if row is worst else ""
-        if row.name in RATES or row is worst:
-            lines.append(_line(row, f"{label(row)}{disk}{note}", "rate", "/s"))
-    lines += [_line(row, *COSTS[row.name]) for row in costs if row.name in COSTS]
-    return table(["Median", OURS, ETCD], lines)
+    for name, setups in workloads.items():
+        if name in {*RATES, worst}:
+            note = f" (anchor's worst of {len(workloads)} workloads)" if name == worst else ""
+            ratios = interval(row.ratio() for row in setups)
+            lines.append([f"{label(setups[0])}{note}", ratios, len(setups)])
+    return table(["Requests per second", f"{OURS} ÷ {ETCD}", "Setups"], lines)
 
 
-def _line(row: Row, title: str, figure: str, unit: str) -> list[str]:
-    return [title, *(number(row.median(store, figure)) + unit for store in (OURS, ETCD))]
+def costs(rows: Sequence[Row]) -> str:
+    """Tabulate each store's medians in those of the chosen rows that have been measured."""
+    measured, stores = _by_subject(rows), (OURS, ETCD)
+    lines = []
+    for name, (title, figure, unit) in COSTS.items():
+        if setups := measured.get(name):
+            ranges = (interval(row.median(store, figure) for row in setups) for store in stores)
+            lines.append([title, *(f"{each} {unit}" for each in ranges)])
+    return table(["Less is better", *stores], lines)
+
+
+def _by_subject(rows: Sequence[Row]) -> dict[str, list[Row]]:
+    found: dict[str, list[Row]] = {}
+    for row in rows:
+        found.setdefault(subject(row), []).append(row)
+    return found
 
 
 def conditions(setup: Setup) -> str:
@@ -49,7 +89,8 @@ def conditions(setup: Setup) -> str:
     processor = setup.machine.partition(" with ")[0]
     return paragraph(
         f"anchor {setup.version} and etcd {setup.etcd} each ran three members, which shared "
-        f"{processor} with etcd's Go client. Rows that name a file system had emulated disks with "
-        "a journal and 1 ms per write, and the others a fast virtual disk without one. The zones "
-        "were simulated. An anchor node serves on one core, so etcd should gain on larger hosts."
+        f"{processor} with etcd's Go client. Rates come from runs of {setup.seconds:g} s in up to "
+        "four setups: on a fast virtual disk, on that disk with TLS, a user and anchor's backups, "
+        "and on emulated disks with ext4 and with XFS. The distances were simulated. An anchor "
+        "node serves on one core, so etcd should gain on larger hosts."
     )

@@ -36,9 +36,10 @@ def both(row: Row, figure: str) -> list[str]:
     return [number(row.typical(store, figure)) for store in _STORES]
 
 
-def spread_of_ratios(row: Row) -> str:
-    """Format the lowest and the highest ratio of the rates in a pair of runs."""
-    return f"{min(row.ratios()):.2f} to {max(row.ratios()):.2f}"
+def interval(values: Iterable[float]) -> str:
+    """Format the lowest and the highest value, or only one if they are printed alike."""
+    ordered = sorted(values)
+    return " to ".join(dict.fromkeys(map(number, (ordered[0], ordered[-1]))))
 
 
 def means(rows: Sequence[Row]) -> dict[str, float]:
@@ -79,18 +80,9 @@ def groups(rows: Sequence[Row]) -> str:
 
 
 def rates(rows: Sequence[Row]) -> str:
-    """Tabulate the rates, and their ratios with the range of the runs."""
-    lines = [
-        [
-            row.title,
-            row.clients,
-            *both(row, "rate"),
-            f"{row.ratio():.2f}",
-            spread_of_ratios(row),
-        ]
-        for row in rows
-    ]
-    text = table(["Per second", "Clients", OURS, ETCD, "Ratio", "Range"], lines)
+    """Tabulate the rates and their ratios."""
+    lines = [[row.title, row.clients, *both(row, "rate"), f"{row.ratio():.2f}"] for row in rows]
+    text = table(["Per second", "Clients", OURS, ETCD, "Ratio"], lines)
     for row in rows:
         if row.name == "mixed":
             ours, theirs = both(row, "listings_per_second")
@@ -103,18 +95,20 @@ def rates(rows: Sequence[Row]) -> str:
 
 
 def costs(rows: Sequence[Row]) -> str:
-    """Tabulate the CPU time and the bytes written per request, and the 99th percentile latency."""
+    """Tabulate the range of the runs' ratios, the costs of a request, and its p99 latency."""
     lines = (
         [
             row.title,
             row.clients,
+            interval(row.ratios()),
             *both(row, "cpu_us"),
             *(both(row, DISK) if row.has_ratio(DISK) else ("", "")),
             *both(row, "p99_ms"),
         ]
         for row in rows
     )
-    return table(["", "Clients", "CPU µs", ETCD, "KB written", ETCD, "p99 ms", ETCD], lines)
+    head = ["", "Clients", "Range", "CPU µs", ETCD, "KB written", ETCD, "p99 ms", ETCD]
+    return table(head, lines)
 
 
 def gaps(rows: Sequence[Row]) -> str:
