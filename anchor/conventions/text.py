@@ -21,7 +21,7 @@ ENCRYPTED_PREFIX = ENCRYPTION_MARKER + b"YWdlLWVuY3J5cHRpb24ub3JnL3Yx"  # age's 
 _WORD_START = ENCRYPTION_MARKER + b"YWdl"
 UTF_16_PREFIX = b"\0".join(bytes([each]) for each in ENCRYPTED_PREFIX)  # in either byte order
 _MIN_AGE_TAIL_BYTES = 44 + 16 + 16  # the header's MAC and newline, the nonce, and one chunk's tag
-_NOT_ONE_WORD = "it is truncated, or other text follows the encrypted word"
+_NOT_ONE_WORD = "it is truncated, or other text follows the ciphertext"
 
 
 def printable(text: str, limit: int | None = None) -> str:
@@ -72,7 +72,7 @@ def first_word(value: bytes) -> bytes:
 
     That drops a comment or a stray quote, at which only older versions of ``b64decode`` stop.
     Raises ValueError if the text goes on, because a program must not get only the password of
-    ``WORD@db/shop``.
+    ``CIPHERTEXT@db/shop``.
     """
     padded = re.match(rb"[^=]*=(?:[\s\\=]*=)?", value)  # The padding may be wrapped or escaped.
     word = padded[0] if padded else value
@@ -82,7 +82,7 @@ def first_word(value: bytes) -> bytes:
 
 
 def check_whole_word(value: bytes) -> None:
-    """Raise ValueError unless a value is exactly one encrypted word.
+    """Raise ValueError unless a value is exactly one ciphertext.
 
     White space is ignored, and so are the backslashes that JSON and Java properties add. Only
     decryption detects some truncations near the end.
@@ -98,7 +98,7 @@ def check_whole_word(value: bytes) -> None:
 
 
 def describe_unusable_secret(value: bytes) -> str | None:
-    """Return the problem if a value has an encrypted word, or its start, but is not just that.
+    """Return the problem if a value has a ciphertext, or its start, but is not just that.
 
     The text continues a sentence whose subject is the value.
     """

@@ -296,7 +296,7 @@ SUBCOMMANDS = {
         "with --yes needs --allow-delete. If a name would newly be both a value and a directory, "
         "or differ from another only in case, nothing is written and the exit code is 4. "
         "Up to 128 keys and 3 MiB are one "
-        "revision, which undo takes back. It skips keys that expire, and copies an encrypted "
+        "revision, which undo rolls back. It skips keys that expire, and copies an encrypted "
         "value only if that is given by its own name.",
         examples=("anchor.pyz copy staging/shop/ prod/shop/ pool features/ -m 'Release 12'",),
         page="environments",

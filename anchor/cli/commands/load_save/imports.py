@@ -423,7 +423,7 @@ SUBCOMMANDS = {
         "writes them, JSON, YAML, TOML, INI, Java properties, .env or CSV, or an export of Consul "
         "or etcd (see 'help reference-formats'); '-' reads standard input. The input is checked "
         "first, and nothing is written if it is invalid or incomplete. With --prefix, unchanged "
-        "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo takes "
+        "keys are not written, and up to 128 keys and 3 MiB are one revision, which undo rolls "
         "back. --prune asks first, and spares locks, schedules and expiring keys. It deletes "
         "encrypted values only if the input has some too, or with --allow-plain. "
         "--dry-run --exit-code tells a script whether the keys have drifted from the input.",

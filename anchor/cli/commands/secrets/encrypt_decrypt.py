@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 MAX_SECRETS_FILE_BYTES = 64 << 20
 
 _FILE_OPTION = Option(
-    "file", "FILE", value_types.path, OWN, "print this whole file, with its secrets in clear"
+    "file", "FILE", value_types.path, OWN, "print this whole file, with its secrets decrypted"
 )
 
 
@@ -59,8 +59,8 @@ def encrypt(plan: RunSubcommand) -> int:
     if is_encrypted(plain):
         return fail("encrypt", "the value is already encrypted; use reencrypt --file", ERROR)
     if describe_unusable_secret(plain):
-        advice = "encrypt the whole text with the password in clear"
-        return fail("encrypt", f"the input contains an encrypted word; {advice}", ERROR)
+        advice = "encrypt the whole text with the password in plaintext"
+        return fail("encrypt", f"the input contains a ciphertext; {advice}", ERROR)
     if mistake := describe_mistaken_secret(plan, plain):
         return fail("encrypt", mistake, ERROR)
     write(encrypted(plan, b"", plain) + b"\n")
@@ -89,7 +89,7 @@ def decrypt(plan: RunSubcommand) -> int:
 
 
 def _decrypt_file(plan: RunSubcommand, path: Path) -> int:
-    """Print a file with its secrets in clear. A value that cannot be decrypted stays as it is.
+    """Print a file with its secrets decrypted. A value that cannot be decrypted is left as is.
 
     That is only a warning, because Git aborts a diff or a log if its ``textconv`` fails.
     """
@@ -150,10 +150,10 @@ def check_recipients(line: CommandLine) -> Iterator[str]:
 SUBCOMMANDS = {
     "encrypt": Subcommand(
         WithoutClient(encrypt), (0, 0),
-        "Reads a secret from standard input, and prints one word to put into a file for import. "
-        "Empty input is an error, and so is a single line with a line ending, as echo writes it. "
-        "It needs no running cluster.",
-        examples=("anchor.pyz encrypt --recipients-file team.txt < password",),
+        "Reads a secret from standard input, and prints its ciphertext on one line, to put into a "
+        "file for import. Empty input is an error, and so is a single line with a line ending, as "
+        "echo writes it. It needs no running cluster.",
+        examples=('printf %s "$password" | anchor.pyz encrypt --recipients-file team.txt',),
         page="secrets", options=RECIPIENT_OPTIONS, switches=(KEEP_NEWLINE_SWITCH,),
         check=check_recipients, needs_recipients=lambda _: True,
     ),

@@ -46,7 +46,7 @@ def stored_value(plan: RunSubcommand, key: bytes, value: bytes, *, is_file: bool
 
 
 def check_patterns(plan: RunSubcommand, chunks: Iterable[bytes]) -> None:
-    """Raise an error if a password would stay in clear although a pattern was meant for it.
+    """Raise an error if a password would stay unencrypted although a pattern was meant for it.
 
     That is an ImportFormatError for an unused pattern, and a SecretError for a field in a list.
     """
@@ -67,7 +67,7 @@ def _check_list(key: bytes, value: bytes, patterns: Iterable[str]) -> None:
     for name in _JSON_NAME.findall(value):
         if any(_matches(b"%b/%b" % (key, name), each) for each in patterns):
             field = printable(os.fsdecode(name))
-            cause = f"is a list, so its field {field} would be stored in clear"
+            cause = f"is a list, so its field {field} would be stored unencrypted"
             advice = "add an --encrypt that names this key, which encrypts the whole list"
             raise SecretError(key, f"{Effect.NONE.explain(cause, 'imported')}; {advice}", ERROR)
 

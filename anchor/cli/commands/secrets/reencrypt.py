@@ -184,7 +184,7 @@ def _mapped(paths: Iterable[Path]) -> Iterator[tuple[Path, bytes | mmap.mmap]]:
 
 
 def _is_text_with_secrets(path: Path, content: bytes | mmap.mmap) -> bool:
-    """Warn of a binary file with secrets, such as a backup, which other words would corrupt."""
+    """Warn of a binary file with secrets, such as a backup, which new ciphertexts would corrupt."""
     has_wide_value = content.find(UTF_16_PREFIX) >= 0  # PowerShell's >> appends one to UTF-8 too.
     if not has_wide_value and content.find(b"anchor-age-v1") < 0:
         return False

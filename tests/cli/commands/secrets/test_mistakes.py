@@ -144,7 +144,7 @@ def test_a_word_in_a_url_is_stored_only_on_request(shell, client, app, url, tmp_
 
 
 def test_a_word_in_a_url_is_neither_encrypted_nor_added_by_an_edit(shell, client, app, url):
-    assert "contains an encrypted word" in shell(f"printf {url} | ./anchor.pyz encrypt $R").stderr
+    assert "contains a ciphertext" in shell(f"printf {url} | ./anchor.pyz encrypt $R").stderr
     edit = f"TMPDIR=. VISUAL='printf {url} >>' ./anchor.pyz edit $K"
     assert (shell(edit).returncode, client.get(f"{app}pw")) == (1, None)
     client.put(f"{app}pw", url)

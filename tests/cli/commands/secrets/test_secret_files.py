@@ -123,7 +123,7 @@ def test_import_encrypts_the_selected_keys_and_guards_the_others(
 def test_a_password_inside_a_list_is_not_left_in_clear(anchor, client, app, ann, tmp_path):
     (file := tmp_path / "in.yaml").write_text("password: a\nusers: [{name: u, password: b}]\n")
     load = partial(anchor, "import", file, "--flatten", f"--prefix={app}", ann.recipient)
-    assert "its field password would be stored in clear" in load("--encrypt=*password*").err
+    assert "its field password would be stored unencrypted" in load("--encrypt=*password*").err
     assert not client.keys(app).entries
     assert load("--encrypt=*password*", "--encrypt=users").code == 0
     assert b'"b"' in opened(client, f"{app}users", ann)

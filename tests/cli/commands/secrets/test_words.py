@@ -1,4 +1,4 @@
-"""Which stored values count as one whole encrypted word."""
+"""Which stored values count as one whole ciphertext."""
 
 import pytest
 
