@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 
 import pytest
 
@@ -76,8 +77,7 @@ def test_security(page, shell, past):
 
 
 def test_backups(page, shell, past, admin):
-    page.omit("Recovering under systemd")  # tests/packaging runs it
-    page.omit("Discarding an entry")  # tests/released/test_failed_entry.py covers it
+    page.omit("Restoring a backup")  # tests/packaging/test_production.py runs it
     page.run("snapshot save")
     assert re.search(rf"KEYS +{len(admin.keys().entries)}\n", page.run("info all.backup"))
     assert "All of it was verified." in page.run("info /mnt/nas/backups")
@@ -107,24 +107,24 @@ def test_backups(page, shell, past, admin):
 
     shell.log_in("admin")
     newest = admin.keys().revision
-    host = {"host1": "127.0.0.1"}
-    for part, changes in ("restore /mnt", {"--to 1m": "--to 1h"}), ("restore all.backup", {}):
+    restore = page.take("restore all.backup", {"host1": "127.0.0.1"})
+    for source in f"{past.archive} --to 1h", "all.backup":
         for node in past.nodes:
             node.lose_disk()
-        page.run(part, host | changes)
+        shell.run(restore.replace("all.backup", source))
         past.start()
         newest = check(newest)
 
     past.wait_until_caught_up()
     past.kill_all()
-    assert "127.0.0.1:7001" in page.run("--show")
-    page.run("cp -a")
-    page.run("--members", {"recover": "recover --yes"})
-    page.run("rm -rf ./data/node2")
-    page.run("rm -rf ./data/node3")
+    without_systemd = {"sudo /usr/local/bin/": "./", "/var/lib/anchor/data": "data/node1"}
+    assert "127.0.0.1:7001" in page.run("--show", without_systemd)
+    page.run("--members", without_systemd | {"recover": "recover --yes"})
+    for node in past.nodes[1:]:
+        shutil.rmtree(node.directory)
     past.start()
     check(newest)
-    assert page.run("pyz members").count("follower") == 2
+    assert members(shell) == ["node1", "node2", "node3"]
 
 
 def test_membership(page, shell, past):

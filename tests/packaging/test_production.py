@@ -141,10 +141,27 @@ def check_restore(site: Site, reader: Reader) -> None:
         "curl -sf --cacert ca.crt --oauth2-bearer $(cat anchor.token) https://host2:8001/status"
     )
     before = json.loads(reader.run(cluster))["cluster_id"]
-    reader.follow("Restoring from the backups")
+    for command in commands_of("backups", "Restoring a backup"):
+        reader.run(command)
+    assert reader.run("./anchor.pyz get app/billing/rate --token-file billing.token") == "19"
     assert json.loads(reader.run(cluster))["cluster_id"] != before
     assert reader.run("./anchor.pyz get app/late --endpoints host3:8001") == "written-without-host3"
     assert findings(reader.run("./anchor.pyz doctor")) == set()
+
+
+def check_recovery(site: Site, reader: Reader) -> None:
+    """Only host1's data is used, and the other hosts join it."""
+    commands = commands_of("backups", "Recovering from a lost quorum")
+    stop, inspect, copy, recover, start, *join = commands
+    for number in site.hosts:
+        reader.run_on(number, "sudo rm -r /var/lib/anchor/data.before")  # of the restore
+        assert "LAST INDEX" in reader.run_on(number, f"{stop} && {inspect}")
+    reader.run_on(1, f"{copy} && {recover} --yes && {start}")
+    for number in 2, 3:
+        reader.run_on(number, " && ".join(join))
+        reader.run(f"./anchor.pyz ready --wait 2m --endpoints host{number}:8001")
+    assert reader.run("./anchor.pyz members").count("follower") == 2
+    assert reader.run("./anchor.pyz get app/late --endpoints host3:8001") == "written-without-host3"
 
 
 def check_restore_on_an_added_host(site: Site, reader: Reader) -> None:
@@ -156,7 +173,7 @@ def check_restore_on_an_added_host(site: Site, reader: Reader) -> None:
     reader.run("./anchor.pyz ready --wait 1m --endpoints host4:8001")
 
     reader.run("./anchor.pyz snapshot save all.backup\nscp all.backup host4:")
-    clear, restore, start, *_ = commands_of("production", "Restoring from the backups")
+    clear, restore, start, *_ = commands_of("backups", "Restoring a backup")
     clear, start = (each.replace("1 2 3", "1 2 3 4") for each in (clear, start))
     reader.run(clear.replace("data.before", "data.second"))
     restore = restore.replace("host1", "host4").replace("/mnt/nas/backups", "all.backup")
@@ -198,5 +215,6 @@ def test_the_page_leads_to_production_and_through_an_upgrade_a_loss_and_a_restor
     check_replacement(site, reader)
     check_restore(site, reader)
     assert reader.unread == []
+    check_recovery(site, reader)
     check_restore_on_an_added_host(site, reader)
     check_removal(reader)

@@ -39,7 +39,7 @@ def shell(machine: Machine, script: str, status: int = 0) -> str:
 def step(name: str) -> str:
     """Return a step of the manual."""
     page = (ROOT / "anchor/manual/backups.md").read_text()
-    (script,) = re.findall(rf"<!-- systemd: {name} -->\n```sh\n(.*?)```", page, re.DOTALL)
+    (script,) = re.findall(rf"<!-- recovery: {name} -->\n```sh\n(.*?)```", page, re.DOTALL)
     return script.replace("sudo ", "").replace("host1:7001", "127.0.0.1:7001 --yes")
 
 

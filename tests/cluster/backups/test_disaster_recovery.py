@@ -8,13 +8,12 @@ import re
 import shlex
 import shutil
 import subprocess
-import textwrap
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.manual_setup import arguments_of, with_ports_of
+from tests.support.cluster.manual_setup import with_ports_of
 from tests.support.cluster.processes import ROOT, Cluster, NodeProcess, command, running_cluster
 from tests.support.waiting import eventually
 
@@ -24,13 +23,13 @@ KEYS = 12
 KEYS_FOR_COMPACTION = 100
 
 
-def runbook() -> dict[str, list[str]]:
-    """Return the commands of each step in the manual."""
+def runbook(step: str) -> list[str]:
+    """Return the commands of a step in the manual, as they are typed without systemd."""
     page = (ROOT / "anchor/manual/backups.md").read_text()
-    blocks = re.findall(
-        r"^ *<!-- runbook: (\w+) -->\n *```sh\n(.*?)\n *```$", page, re.MULTILINE | re.DOTALL
-    )
-    return {name: textwrap.dedent(block).splitlines() for name, block in blocks}
+    (block,) = re.findall(rf"<!-- recovery: {step} -->\n```sh\n(.*?)```", page, re.DOTALL)
+    block = block.replace("sudo ", "").replace("/usr/local/bin/", "./")
+    block = block.replace("host1", "127.0.0.1")
+    return [line for line in block.splitlines() if not line.startswith("systemctl ")]
 
 
 class Operator:
@@ -44,20 +43,13 @@ class Operator:
         program.chmod(0o755)
         self._environ = {**os.environ, "PYTHONPATH": str(ROOT)}
 
-    def run_step(self, step: str) -> str:
-        """Run all commands of a step and return their output."""
-        output = ""
-        for line in (with_ports_of(self._cluster, each) for each in runbook()[step]):
-            if line.startswith("./anchor.pyz --id"):
-                self._start_node(line)
-            else:
-                output += self._run_on_terminal(line)
-        return output
-
-    def _start_node(self, line: str) -> None:
-        """Start a node in the background."""
-        node = self._cluster.nodes[int(line.split()[2].removeprefix("node")) - 1]
-        node.start_command(arguments_of(line), self._environ, self._directory)
+    def run_step(self, step: str, node: NodeProcess) -> str:
+        """Run all commands of a step for a stopped node, and return their output."""
+        lines = (with_ports_of(self._cluster, each) for each in runbook(step))
+        return "".join(
+            self._run_on_terminal(line.replace("/var/lib/anchor/data", str(node.directory)))
+            for line in lines
+        )
 
     def _run_on_terminal(self, line: str) -> str:
         """Run a command on a terminal, and enter the node's ID at the confirmation prompt."""
@@ -121,26 +113,23 @@ def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path)
         assert cluster.nodes[0].stop() == 0
 
         operator = Operator(cluster, tmp_path)
-        shown = operator.run_step("look")
+        shown = operator.run_step("inspect", cluster.nodes[0])
         assert re.search(r"LAST TERM +LAST INDEX", shown)
         assert all(f"node{number}" in shown for number in (1, 2, 3))
-        prompt = operator.run_step("recover")
+        prompt = operator.run_step("recover", cluster.nodes[0])
         assert "Every write after entry" in prompt
         assert "Type node1 to confirm: " in prompt
         assert (tmp_path / "data" / "node1.before").is_dir()
-        operator.run_step("start")
+        cluster.nodes[0].start()
         eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
         for number in range(KEYS):
             code, _, body = cluster.nodes[0].request("GET", f"/kv/k{number}")
             assert (code, body) == (200, b"v%d" % number)
         assert put(cluster, 0, "after", "1")
-        operator.run_step("node2")
+        cluster.nodes[1].start()
         eventually("node2 has joined", role_of(cluster, 1))
-        operator.run_step("node3")
+        cluster.nodes[2].start()
         cluster.wait_until_healthy()
-        listed = operator.run_step("check")
-        assert len(re.findall(r"^node\d", listed, re.MULTILINE)) == 3
-        assert not (tmp_path / "data" / "node1.before").exists()
 
         cluster.wait_until_caught_up()
         assert put(cluster, 2, "after", "2")
@@ -164,17 +153,17 @@ def test_runbook_works_with_a_compacted_log_and_old_members_are_rejected(tmp_pat
         cluster.wait_until_caught_up()
         eventually("the log is compacted", lambda: has_compacted(cluster, 0))
         cluster.kill_all()
-        shutil.rmtree(cluster.nodes[1].directory)
         operator = Operator(cluster, tmp_path)
-        for step in ("look", "recover", "start"):
-            operator.run_step(step)
+        operator.run_step("recover", cluster.nodes[0])
+        cluster.nodes[0].start()
         eventually("node1 is the leader", lambda: role_of(cluster, 0)() == "leader")
         assert put(cluster, 0, "k", "new")
         assert_is_rejected(cluster.nodes[2], cluster.nodes[0])
         assert cluster.nodes[0].request("GET", "/kv/k")[2] == b"new"
         cluster.nodes.pop().kill()
 
-        operator.run_step("node2")
+        operator.run_step("join", cluster.nodes[1])
+        cluster.nodes[1].start()
         cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
         for number in range(KEYS_FOR_COMPACTION):

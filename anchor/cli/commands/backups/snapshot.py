@@ -342,8 +342,8 @@ def _is_archive(location: Path | str, *, is_expected: bool) -> bool:
 
 
 _SOURCES_HELP = """\
-An etcd snapshot keeps its revisions, leases, users and roles. info and restore
-accept a member's db file, which has no hash, only with --skip-hash-check.
+An etcd snapshot keeps its revisions, leases, users and roles. A member's db
+file has no hash, and is accepted only with --skip-hash-check.
 
 In place of FILE, name the directory or s3://BUCKET/PREFIX of --backup-to to use
 that archive. A single backup in S3 is s3://BUCKET/PREFIX/NAME.backup."""
@@ -355,10 +355,11 @@ _HELP = {
         examples=("anchor.pyz snapshot save all.backup",),
         page="backups",
         details="""\
-save works against any node while the cluster keeps serving. The backup is a
+Any node can serve the backup, while the cluster keeps running. The backup is a
 consistent snapshot that includes every write acknowledged before the request.
 With --consistency stale it holds that node's current data instead, which needs
-no leader. The download is verified, and FILE appears only when it is complete.""",
+no leader. The download is verified, and FILE appears only when it is complete.
+A new FILE gets the mode 0600.""",
         flags=[each for each in SUBCOMMAND_OPTIONS if each.name == "consistency"],
         connects=True,
         has_exit_codes=True,
@@ -383,7 +384,7 @@ no leader. The download is verified, and FILE appears only when it is complete."
         ),
         page="backups",
         details=f"""\
-restore creates the data directory of a single-node cluster with a new cluster
+Creates the data directory of a single-node cluster with a new cluster
 ID. Pass the options that you will start the node with: --id, --port,
 --http-port, --host, --advertise, --peers, --bootstrap-expect and --dir, which
 must be empty. Then start the node with its usual flags, and any other members
