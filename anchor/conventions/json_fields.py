@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import base64
 import json
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from anchor.documents.common import Encoding, KeyFields, PrefixFields
 
 
 class _Metadata(Protocol):
@@ -39,7 +42,21 @@ def bytes_field(name: str, encoding_name: str, content: bytes) -> dict[str, str]
     return {name: text} if encoding == "utf-8" else {name: text, encoding_name: encoding}
 
 
-def bytes_to_text(content: bytes) -> tuple[str, str]:
+def key_fields(key: bytes) -> KeyFields:
+    """Like ``bytes_field``, for a document with a type."""
+    text, encoding = bytes_to_text(key)
+    return {"key": text} if encoding == "utf-8" else {"key": text, "key_encoding": encoding}
+
+
+def prefix_fields(key: bytes) -> PrefixFields:
+    """Like ``key_fields``, for a prefix."""
+    text, encoding = bytes_to_text(key)
+    return (
+        {"prefix": text} if encoding == "utf-8" else {"prefix": text, "prefix_encoding": encoding}
+    )
+
+
+def bytes_to_text(content: bytes) -> tuple[str, Encoding]:
     """Return bytes as text, and the encoding used: UTF-8 if possible, otherwise base64."""
     try:
         return content.decode("utf-8"), "utf-8"

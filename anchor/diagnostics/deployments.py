@@ -321,7 +321,7 @@ class Pod(Process):
         return int(number) if name == self._id.rpartition("-")[0] and number.isdecimal() else None
 
     def upgrade(self, _member_id: str) -> str:
-        version = self._cluster.documents[self._id]["status"]["version"]
+        version = self._cluster.statuses[self._id]["version"]
         return f"{_HELM} --set-string image.tag={word(version)}"
 
     def add_voter(self, _member_id: str) -> str:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from anchor.diagnostics.findings import Finding
+    from anchor.documents.diagnostics import Examination
     from anchor.node.inspection import Inspection
 
 REPORT_TIMEOUT_SECONDS = 3.5
@@ -38,7 +39,7 @@ def examine(
     searches: Mapping[str, object],
     *,
     with_reports: bool,
-) -> dict[str, object]:
+) -> Examination:
     """Return the findings as a JSON object. Blocks the greenlet, for 8.5 s at worst.
 
     The result names only keys for which ``may_read`` is true. ``searches`` has what was found in
@@ -54,13 +55,15 @@ def examine(
             break
         seen |= provisional
         gevent.sleep(CONFIRMATION_SECONDS)
-    document: dict[str, object] = {
-        "result": max(finding.result for _, finding in findings).name.lower(),
+    document: Examination = {
+        "result": max(finding.result for _, finding in findings).to_json(),
         "node_id": node_id,
         "missing": missing_members(cluster.reports.values()),
         "findings": [finding.to_json(name) for name, finding in findings],
     }
-    return document | {"reports": cluster.documents} if with_reports else document
+    if with_reports:
+        document["reports"] = cluster.documents
+    return document
 
 
 def run_checks(cluster: Cluster) -> list[tuple[str, Finding]]:

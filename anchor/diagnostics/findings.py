@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.quorum import combine_witness, count_quorum, parse_witness
 from anchor.conventions.text import joined
@@ -12,6 +12,8 @@ from anchor.node.inspection import UNREACHABLE
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from anchor.documents import diagnostics
+    from anchor.documents.status import Peer, Status
     from anchor.node.inspection import Document, Report
 
 
@@ -21,6 +23,10 @@ class Result(IntEnum):
     PASS = 0
     WARN = 1
     FAIL = 2
+
+    def to_json(self) -> diagnostics.CheckResult:
+        """Return the name in ``GET /doctor``."""
+        return "fail" if self is Result.FAIL else "warn" if self is Result.WARN else "pass"
 
 
 class Fix(NamedTuple):
@@ -43,15 +49,15 @@ class Finding(NamedTuple):
     fix: Fix | None = None
     is_provisional: bool = False
 
-    def to_json(self, check: str) -> dict[str, object]:
+    def to_json(self, check: str) -> diagnostics.Finding:
         """Return the finding as ``GET /doctor`` lists it."""
         return {
             "check": check,
-            "result": self.result.name.lower(),
+            "result": self.result.to_json(),
             "members": sorted(self.members),
             "message": self.message,
-            "advice": self.fix and self.fix.advice,
-            "command": self.fix and self.fix.command,
+            "advice": self.fix.advice if self.fix else None,
+            "command": self.fix.command if self.fix else None,
         }
 
 
@@ -75,22 +81,22 @@ class Cluster:
             report.member_id: report.document for report in reports if report.document is not None
         }
         self.local = self.documents[node_id]
-        status = self.local["status"]
-        self.members: dict[str, dict[str, Any]] = {
-            node_id: status,
-            **{peer["id"]: peer for peer in status["peers"]},
-        }
+        self.statuses: dict[str, Status] = {i: each["status"] for i, each in self.documents.items()}
+        """The statuses in the reports, which lack ``backup``."""
+        self.status = status = self.statuses[node_id]
+        self.peers = {peer["id"]: peer for peer in status["peers"]}
+        self.members: dict[str, Status | Peer] = {node_id: status, **self.peers}
         """The ``role``, ``address`` and ``http_address`` of each member."""
         self.voters = sorted({*self.local["voters"], *self.local["voters_outgoing"]})
         self.alive = {
             member_id
-            for member_id, member in self.members.items()
-            if member.get("connected")
+            for member_id in self.members
+            if (member_id in self.peers and self.peers[member_id]["connected"])
             or (member_id in self.reports and self.reports[member_id].error != UNREACHABLE)
         }
         """The members that respond, even if they sent no report."""
         self.witness_views = {
-            member_id: parse_witness(self.documents[member_id]["status"].get("witness"))
+            member_id: parse_witness(self.statuses[member_id].get("witness"))
             for member_id in (node_id, *self.documents)
         }
         leader_id = self.leader_id if self.leader_id in self.alive else None
@@ -104,7 +110,7 @@ class Cluster:
     @property
     def leader_id(self) -> str | None:
         """The leader that is known in the highest term, if any."""
-        statuses = [document["status"] for document in self.documents.values()]
+        statuses = self.statuses.values()
         term = max(status["term"] for status in statuses)
         leaders = (status["leader_id"] for status in statuses if status["term"] == term)
         return next(filter(None, leaders), None)

@@ -1,7 +1,7 @@
 """The parts that several documents share."""
 
 from collections.abc import Callable
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 
 class Keywords:
@@ -18,6 +18,25 @@ class Keywords:
 
 Timestamp = Annotated[str, Keywords(format="date-time")]
 MemberError = Literal["unreachable", "unsupported", "failed"]
+Api = Literal["http", "grpc", "etcd-json"]
+type Encoding = Annotated[
+    Literal["utf-8", "base64"],
+    Keywords(description="How bytes are written as text. The default is `utf-8`."),
+]
+
+
+class KeyFields(TypedDict):
+    """A key as text."""
+
+    key: str
+    key_encoding: NotRequired[Encoding]
+
+
+class PrefixFields(TypedDict):
+    """A prefix as text."""
+
+    prefix: str
+    prefix_encoding: NotRequired[Encoding]
 
 
 class MissingMember(TypedDict):

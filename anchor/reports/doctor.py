@@ -5,23 +5,22 @@ from __future__ import annotations
 import sys
 import textwrap
 from collections import Counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted, printable
 from anchor.reports.lines import Style
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Sequence
 
+    from anchor.documents.diagnostics import Examination, Finding
     from anchor.reports.lines import Line
 
 _STYLES = {"pass": Style.ADDED, "warn": Style.REVISION, "fail": Style.REMOVED}
 _MIN_TEXT_COLUMNS = 30
 
 
-def finding_lines(
-    findings: Sequence[Mapping[str, Any]], columns: int = sys.maxsize
-) -> Iterator[Line]:
+def finding_lines(findings: Sequence[Finding], columns: int = sys.maxsize) -> Iterator[Line]:
     """Yield the lines. Text is wrapped at ``columns``; a command never is, so it can be copied."""
     name_width = max(len(printable(finding["check"])) for finding in findings) + 2
     indent = " " * (len("PASS  ") + name_width)
@@ -39,13 +38,13 @@ def finding_lines(
             (first, Style.PLAIN),
         ]
         if finding["command"]:
-            rest += wrapper.wrap(f"{printable(finding['advice'])}:")
+            rest += wrapper.wrap(f"{printable(finding['advice'] or '')}:")
         yield from ([(indent, Style.PLAIN), (text, Style.PLAIN)] for text in rest)
         if finding["command"]:
             yield [(f"{indent}  ", Style.PLAIN), (printable(finding["command"]), Style.POSITION)]
 
 
-def summary_line(document: Mapping[str, Any]) -> Line:
+def summary_line(document: Examination) -> Line:
     """Return the number of findings with each result, and the members that were not checked."""
     counts = Counter(finding["result"] for finding in document["findings"])
     summary = f"{counted(counts['fail'], 'failure')}, {counted(counts['warn'], 'warning')}"

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted, printable
 from anchor.conventions.units import format_size
 from anchor.reports.lines import ItemLine, Style, bytes_of, show_key
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator
 
+    from anchor.documents.diagnostics import DiskUsage, Size, Storage
     from anchor.reports.lines import Line
 
 
-def usage_lines(usage: Mapping[str, Any], hint: str = "") -> list[Line]:
+def usage_lines(usage: DiskUsage, hint: str = "") -> list[Line]:
     """Return the tables. ``hint`` follows the number of children that are not listed."""
     lines = list(_children(usage, hint))
     if usage["children"] and (not is_flat(usage) or usage["largest_keys"] != _as_keys(usage)):
@@ -24,20 +25,20 @@ def usage_lines(usage: Mapping[str, Any], hint: str = "") -> list[Line]:
     return lines
 
 
-def is_flat(usage: Mapping[str, Any]) -> bool:
+def is_flat(usage: DiskUsage) -> bool:
     """Return whether none of the listed children is a prefix."""
     return all("key" in child for child in usage["children"])
 
 
-def _as_keys(usage: Mapping[str, Any]) -> list[dict[str, Any]]:
+def _as_keys(usage: DiskUsage) -> list[dict[str, object]]:
     """Return the children in the format of the largest keys, which they may merely repeat."""
-    return [{name: each[name] for name in each if name != "keys"} for each in usage["children"]]
+    return [{k: v for k, v in each.items() if k != "keys"} for each in usage["children"]]
 
 
-def _children(usage: Mapping[str, Any], hint: str) -> Iterator[Line]:
+def _children(usage: DiskUsage, hint: str) -> Iterator[Line]:
     width = max(len("KEYS"), len(f"{usage['keys']:,}"))
 
-    def figures(row: Mapping[str, Any]) -> tuple[str, Style]:
+    def figures(row: Size) -> tuple[str, Style]:
         share = f"{row['bytes'] / usage['bytes']:.1%}" if usage["bytes"] else "-"
         return (
             f"{format_size(row['bytes']):>10}  {share:>6}  {row['keys']:>{width},}  ",
@@ -53,13 +54,13 @@ def _children(usage: Mapping[str, Any], hint: str) -> Iterator[Line]:
     yield [figures(usage), ("(total)", Style.HEADING)]
 
 
-def _largest_keys(usage: Mapping[str, Any]) -> Iterator[Line]:
+def _largest_keys(usage: DiskUsage) -> Iterator[Line]:
     yield [(f"{'SIZE':>10}  LARGEST KEYS", Style.HEADING)]
     for key in usage["largest_keys"]:
         yield ItemLine(_sized(key["bytes"], show_key(bytes_of(key))), key)
 
 
-def _storage(storage: Mapping[str, Any]) -> Iterator[Line]:
+def _storage(storage: Storage) -> Iterator[Line]:
     yield [(f"{'SIZE':>10}  STORAGE OF {printable(storage['node_id'])}", Style.HEADING)]
     yield _sized(storage["state_bytes"], "state: keys and history, compressed")
     yield _sized(storage["log_bytes"], "Raft log, with the newest data, which the state gets later")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from datetime import datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Literal
 
 from anchor.conventions.text import printable
 from anchor.reports.lines import ItemLine, Style, bytes_of, show_key
@@ -13,9 +13,12 @@ from anchor.reports.lines import ItemLine, Style, bytes_of, show_key
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from anchor.documents.diagnostics import SlowMember, SlowRequest, SlowRequests
     from anchor.reports.lines import Line
 
-_ADVICE = {
+    type _Stage = Literal["queueing", "replication", "disk", "apply", "sending"]
+
+_ADVICE: dict[_Stage, str] = {
     "queueing": "they waited behind other requests; 'anchor.pyz top' shows the busiest clients",
     "replication": "they waited for other members or a leader; run 'anchor.pyz doctor'",
     "disk": "they waited for their member's disk; run 'anchor.pyz doctor'",
@@ -27,7 +30,7 @@ _DURATIONS = range(2, 3 + len(_ADVICE))  # the columns that are aligned to the r
 
 
 def table_lines(
-    requests: list[dict[str, Any]], now: datetime, max_key_characters: int = sys.maxsize
+    requests: list[SlowRequest], now: datetime, max_key_characters: int = sys.maxsize
 ) -> Iterator[Line]:
     """Yield the lines of the table, with each request's longest stage in bold.
 
@@ -51,7 +54,7 @@ def _aligned(row: list[str], widths: list[int], bold_stage: str) -> Line:
     return line
 
 
-def _row(request: dict[str, Any], now: datetime, max_key_characters: int) -> list[str]:
+def _row(request: SlowRequest, now: datetime, max_key_characters: int) -> list[str]:
     time = datetime.fromisoformat(request["time"]).astimezone(now.tzinfo)
     is_today = time.date() == now.date()
     api = "" if request["api"] == "http" else f"{request['api']} "
@@ -61,17 +64,17 @@ def _row(request: dict[str, Any], now: datetime, max_key_characters: int) -> lis
         _duration(request["total_ms"]),
         *(_duration(request["stages_ms"][stage]) for stage in _ADVICE),
         request["status"],
-        "@".join(request[name] for name in ("user", "client") if name in request) or "-",
+        "@".join(filter(None, (request.get("user"), request.get("client")))) or "-",
         api + _operation(request, max_key_characters),
     ]
 
 
-def _operation(request: dict[str, Any], max_characters: int) -> str:
+def _operation(request: SlowRequest, max_characters: int) -> str:
     def shown(name: str) -> str:
         text = show_key(bytes_of(request, name))
         return text if len(text) <= max_characters else f"{text[: max_characters - 3]}..."
 
-    operation: str = request["operation"]
+    operation = request["operation"]
     if "prefix" in request:
         return f"{operation} {shown('prefix')}*"
     if "range_end" in request:
@@ -88,23 +91,24 @@ def _duration(ms: float) -> str:
     return f"{ms:.0f} ms" if ms < 999.5 else f"{ms / 1000:.2f} s"
 
 
-def _longest_stage(request: dict[str, Any]) -> str:
-    return max(_ADVICE, key=lambda stage: request["stages_ms"][stage])
+def _longest_stage(request: SlowRequest) -> _Stage:
+    durations = {stage: request["stages_ms"][stage] for stage in _ADVICE}
+    return max(durations, key=durations.__getitem__)
 
 
-def describe_missing(document: dict[str, Any]) -> list[str]:
+def describe_missing(document: SlowRequests) -> list[str]:
     """Return a warning for each member whose requests are not included."""
     return [
         printable(f"{each['id']} is not included: {each['detail']}") for each in document["missing"]
     ]
 
 
-def summary_lines(requests: list[dict[str, Any]], members: list[dict[str, Any]]) -> list[Line]:
+def summary_lines(requests: list[SlowRequest], members: list[SlowMember]) -> list[Line]:
     """Return how many requests were slow, and advice for the stage that delayed most of them."""
     return [[(text, Style.PLAIN)] for text in _summary(requests, members)]
 
 
-def _summary(requests: list[dict[str, Any]], members: list[dict[str, Any]]) -> Iterator[str]:
+def _summary(requests: list[SlowRequest], members: list[SlowMember]) -> Iterator[str]:
     thresholds = sorted({member["threshold_ms"] for member in members} - {0})
     threshold = " or ".join(map(_duration, thresholds))
     if requests:

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.conventions.text import counted, printable
 from anchor.conventions.units import format_size
 from anchor.reports.lines import Style, bytes_of, show_key
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
+    from anchor.documents.load import (
+        BusyClient,
+        BusyKey,
+        Counts,
+        Load,
+        PrefixLoad,
+        Rankings,
+        Watcher,
+    )
     from anchor.reports.lines import Line
-
-    _Row = Mapping[str, Any]
 
 _LOAD_HEADINGS = ("REQ/S", "READS", "WRITES", "READ", "WRITTEN")
 _ESTIMATES = "The figures are estimates, and rare keys are left out."
@@ -27,21 +34,28 @@ class _Table(NamedTuple):
     rows: list[Sequence[str]]
 
 
-def format_load(load: _Row, order: str, max_lines: int | None = None) -> list[Line]:
-    """Return the summary and the tables. To fit ``max_lines``, the longest tables lose rows."""
+def format_load(
+    load: Load, order: str, max_lines: int | None = None, max_rows: int | None = None
+) -> list[Line]:
+    """Return the summary and the tables. To fit ``max_lines``, the longest tables lose rows.
+
+    ``max_rows`` limits each ranking.
+    """
+
+    def ranking[Row: Counts](
+        title: str, rankings: Rankings[Row] | None, name: Callable[[Row], str]
+    ) -> list[_Table]:
+        rows = rankings["by_bytes" if order == "bytes" else "by_requests"] if rankings else []
+        cells: list[Sequence[str]] = [
+            (*_figures(row, load["seconds"]), name(row)) for row in rows[:max_rows]
+        ]
+        return [_Table((*_LOAD_HEADINGS, title), cells)] if cells else []
+
     summary = list(_summary(load))
-    names: dict[str, Callable[[_Row], str]] = {
-        "keys": _key,
-        "prefixes": _prefix,
-        "clients": _client,
-    }
     tables = [
-        _Table(
-            (*_LOAD_HEADINGS, title.upper()),
-            [(*_figures(row, load["seconds"]), name(row)) for row in load[title][f"by_{order}"]],
-        )
-        for title, name in names.items()
-        if load[title] is not None and load[title][f"by_{order}"]
+        *ranking("KEYS", load["keys"], _key),
+        *ranking("PREFIXES", load["prefixes"], _prefix),
+        *ranking("CLIENTS", load["clients"], _client),
     ]
     widths = _widths(tables)
     sections = [(table, widths) for table in tables]
@@ -60,7 +74,7 @@ def format_load(load: _Row, order: str, max_lines: int | None = None) -> list[Li
     return lines
 
 
-def _summary(load: _Row) -> Iterator[Line]:
+def _summary(load: Load) -> Iterator[Line]:
     seconds, total = load["seconds"], load["total"]
     period = f"Last {max(1, round(seconds))} s on {counted(len(load['members']), 'member')}"
     if total is None:
@@ -84,27 +98,27 @@ def _rate(per_second: float) -> str:
     return f"{per_second:.1f}" if 0 < per_second < 100 else f"{per_second:,.0f}"
 
 
-def _figures(row: _Row, seconds: float) -> tuple[str, ...]:
+def _figures(row: Counts, seconds: float) -> tuple[str, ...]:
     counts = f"{row['reads']:,}", f"{row['writes']:,}"
     sizes = format_size(row["read_bytes"]), format_size(row["written_bytes"])
     return _rate(row["requests"] / seconds), *counts, *sizes
 
 
-def _key(row: _Row) -> str:
+def _key(row: BusyKey) -> str:
     marks = ("..." if row["truncated"] else "") + ("*" if row["is_prefix"] else "")
     return show_key(bytes_of(row)) + marks
 
 
-def _prefix(row: _Row) -> str:
+def _prefix(row: PrefixLoad) -> str:
     return show_key(bytes_of(row, "prefix"))
 
 
-def _client(row: _Row) -> str:
+def _client(row: BusyClient) -> str:
     address = row["client"] or "local socket"
     return printable(f"{row['user'] + ' at ' if row['user'] else ''}{address} ({row['api']})")
 
 
-def _watcher(row: _Row) -> tuple[str, str, str]:
+def _watcher(row: Watcher) -> tuple[str, str, str]:
     client = "" if row["client"] is None else f"{_client(row)} "
     name = f"{_key(row)}  {client}on {printable(row['member'])}"
     return f"{row['behind_seconds']:.1f} s", f"{row['behind_revisions']:,}", name

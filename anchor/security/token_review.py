@@ -8,11 +8,12 @@ clients may have received theirs in preparation.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.security.users import BY_ANYBODY, token_id
 
 if TYPE_CHECKING:
+    from anchor.documents import users as documents
     from anchor.security.users import Accounts, Token
 
 NOTICE_SECONDS = 7 * 86_400
@@ -20,7 +21,7 @@ NOTICE_SECONDS = 7 * 86_400
 _SHORT_LIVED_SECONDS = 86_400
 
 
-def describe_token(token_hash: bytes, token: Token) -> dict[str, Any]:
+def describe_token(token_hash: bytes, token: Token) -> documents.ListedToken:
     """Return a token as the HTTP API lists it."""
     return {
         "id": token_id(token_hash),

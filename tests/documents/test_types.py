@@ -17,8 +17,10 @@ ROOT = Path(__file__).resolve().parents[2]
 # A file, and the text in it whose field gets a wrong name.
 MISSPELLINGS = {
     "anchor/node/monitoring/status.py": '"applied_index":',
+    "anchor/api/admin/top.py": '"behind_seconds":',
     "anchor/tui/views/nodes.py": '["free_bytes"]',
     "anchor/tui/model/cluster.py": '.get("commit_stall")',
+    "anchor/tui/views/diagnostics.py": '["restricted"]',
     "anchor/cli/commands/monitor/status.py": '.get("lag_seconds")',
 }
 
@@ -40,4 +42,5 @@ def test_a_misspelled_field_fails_the_type_check(tmp_path):
 
 def test_the_generated_schemas_are_current():
     current = json.dumps(schemas.generate(), indent=1)  # The order of the fields counts too.
-    assert json.dumps(generated.SCHEMAS, indent=1) == current, "run python -m tests.docs.reference"
+    stored = json.dumps([generated.SCHEMAS, generated.UNNAMED], indent=1)
+    assert stored == current, "run python -m tests.docs.reference"

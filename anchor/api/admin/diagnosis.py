@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from anchor.api.admin.key_searches import KeySearches
     from anchor.api.store import ApiStore
+    from anchor.documents.diagnostics import Applications
     from anchor.node.store import Store
 
 
@@ -44,7 +45,8 @@ def get_applications(
 ) -> None:
     """Summarize the cached searches. This contacts no other member, so it is cheap to poll."""
     topics = summarize(searches.results(), has_leader=bool(store.state.leader_id))
-    send(json_response({"topics": topics}), resp)
+    document: Applications = {"topics": topics}
+    send(json_response(document), resp)
 
 
 def get_findings(

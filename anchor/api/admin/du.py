@@ -9,7 +9,7 @@ from anchor.api.http.responses import Problem, bad_request, json_response, send
 from anchor.api.http.target import parse_query
 from anchor.api.http.wsgi import raw_query
 from anchor.api.kv.collection import request_consistency
-from anchor.conventions.json_fields import bytes_field
+from anchor.conventions.json_fields import bytes_to_text, key_fields, prefix_fields
 from anchor.node.reads.usage import UsageQuery
 from anchor.security.permissions import prefix_range
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
+    from anchor.documents.diagnostics import DiskUsage, KeyUsage, PrefixUsage, SeparatorFields
     from anchor.node.reads.usage import Child, Usage
     from anchor.node.store import Store
 
@@ -48,8 +49,10 @@ def _parse(text: bytes, max_key_bytes: int) -> UsageQuery:
     return UsageQuery(prefix, separator, int(limit), (prefix_range(prefix),))
 
 
-def _named(name: str, content: bytes) -> dict[str, str]:
-    return bytes_field(name, f"{name}_encoding", content)
+def _child(child: Child) -> PrefixUsage | KeyUsage:
+    if child.is_prefix:
+        return {**prefix_fields(child.name), "keys": child.keys, "bytes": child.size_bytes}
+    return {**key_fields(child.name), "keys": child.keys, "bytes": child.size_bytes}
 
 
 def _bounded(rows: list[Child]) -> list[Child]:
@@ -57,26 +60,27 @@ def _bounded(rows: list[Child]) -> list[Child]:
     return rows[: sum(total <= MAX_NAME_BYTES for total in totals)]
 
 
-def _document(query: UsageQuery, usage: Usage) -> dict[str, object]:
+def _document(query: UsageQuery, usage: Usage) -> DiskUsage:
     children = _bounded(usage.children)
+    text, encoding = bytes_to_text(query.separator)
+    separator: SeparatorFields = {"separator": text}
+    if encoding != "utf-8":
+        separator["separator_encoding"] = encoding
     return {
-        **_named("prefix", query.prefix),
-        **_named("separator", query.separator),
+        **prefix_fields(query.prefix),
+        **separator,
         "revision": usage.revision,
         "restricted": usage.restricted,
         "keys": usage.key_count,
         "bytes": usage.size_bytes,
-        "children": [
-            {**_named("prefix" if is_prefix else "key", name), "keys": keys, "bytes": size_bytes}
-            for name, is_prefix, keys, size_bytes in children
-        ],
+        "children": [_child(child) for child in children],
         "other": {
             "children": usage.child_count - len(children),
             "keys": usage.key_count - sum(child.keys for child in children),
             "bytes": usage.size_bytes - sum(child.size_bytes for child in children),
         },
         "largest_keys": [
-            {**_named("key", key.name), "bytes": key.size_bytes}
+            {**key_fields(key.name), "bytes": key.size_bytes}
             for key in _bounded(usage.largest_keys)
         ],
         "storage": usage.storage,

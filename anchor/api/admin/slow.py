@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from operator import itemgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from anchor.api.http.responses import json_response, send
 from anchor.api.http.target import parse_query
@@ -13,13 +13,14 @@ from anchor.api.store import caller_permissions
 from anchor.conventions.json_fields import bytes_field
 from anchor.event_loop.yielding import Yielder
 from anchor.fsm import key_range_of, prefix_end
-from anchor.node.inspection import missing_members
+from anchor.node.inspection import documents_of, missing_members
 from anchor.node.recorders.slow_requests import TOPIC
 
 if TYPE_CHECKING:
     import falcon
 
     from anchor.api.store import ApiStore
+    from anchor.documents.diagnostics import SlowMember, SlowRequests
     from anchor.node.inspection import Document
     from anchor.security.permissions import Permissions
 
@@ -30,7 +31,7 @@ def list_slow_requests(store: ApiStore, req: falcon.Request, resp: falcon.Respon
     """Return the requests, without the keys that the caller may not read."""
     limit = parse_limit({"limit": DEFAULT_LIMIT} | parse_query(raw_query(req), ("limit",)))
     reports = store.admin.inspection.collect(TOPIC, {"limit": limit})
-    documents = {each.member_id: each.document for each in reports if each.document is not None}
+    documents = documents_of(reports)
     requests = [
         {"time": request["time"], "member": member_id, **request}
         for member_id, document in documents.items()
@@ -41,17 +42,21 @@ def list_slow_requests(store: ApiStore, req: falcon.Request, resp: falcon.Respon
     for request in requests[:limit]:
         shown.append(_present(request, permissions))
         yielder.maybe_yield()
-    members = [
+    members: list[SlowMember] = [
         {"id": member_id, "threshold_ms": document["threshold_ms"], "count": document["count"]}
         for member_id, document in documents.items()
     ]
-    content = {"requests": shown, "members": members, "missing": missing_members(reports)}
+    content: SlowRequests = {
+        "requests": shown,
+        "members": members,
+        "missing": missing_members(reports),
+    }
     send(json_response(content), resp)
     resp.set_header("Cache-Control", "no-store")
 
 
-def _present(request: Document, permissions: Permissions) -> Document:
-    """Convert a request from a member's report, and leave out its empty fields."""
+def _present(request: Document, permissions: Permissions) -> Any:  # noqa: ANN401 - as reported
+    """Return the ``SlowRequest`` for an entry of a member's report, without its empty fields."""
     fields: Document = {}
     for name, value in request.items():
         if name == "key":

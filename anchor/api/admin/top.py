@@ -9,7 +9,7 @@ from anchor.api.http.responses import bad_request, json_response, send
 from anchor.api.http.target import parse_query
 from anchor.api.http.wsgi import raw_query
 from anchor.api.store import caller_permissions
-from anchor.conventions.json_fields import bytes_field
+from anchor.conventions.json_fields import key_fields, prefix_fields
 from anchor.node.inspection import missing_members
 from anchor.node.monitoring.load_report import TOPIC, Load, Selection
 from anchor.node.recorders.load_window import (
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.store import ApiStore
+    from anchor.documents import load as documents
     from anchor.node.monitoring.load_report import LaggingWatcher
     from anchor.node.recorders.load_meter import Client
     from anchor.node.recorders.load_window import Counts, Table
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
 DEFAULT_LIMIT, MAX_LIMIT = 10, 100
 # One sample of a rare key has the weight of many requests, so such estimates are not listed.
 _MAX_RELATIVE_ERROR = 0.5
-_Fields = dict[str, Any]
 
 
 def get_top(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None:
@@ -51,7 +51,7 @@ def get_top(store: ApiStore, req: falcon.Request, resp: falcon.Response) -> None
     for report in reports:
         if report.document is not None:
             load.add_report(report.member_id, report.document)
-    document = {
+    document: documents.Load = {
         "seconds": max(round(load.seconds, 1), 0.1),
         "exact": load.is_exact,
         "restricted": permissions.reads != (ALL_KEYS,),
@@ -73,33 +73,32 @@ def _integer(parameters: dict[str, bytes], name: str, least: int, most: int) -> 
     return int(text)
 
 
-def describe_load(load: Load, limit: int, *, sees_state: bool) -> _Fields:
+def describe_load(load: Load, limit: int, *, sees_state: bool) -> documents.LoadTables:
     """Return the totals and the rankings. Totals and clients need the permission ``state``."""
     keys, prefixes, clients = load.tables
     watchers = heapq.nlargest(limit, load.watchers)
     return {
         "total": _count_fields(load.total) if sees_state else None,
-        "keys": _rankings(keys, limit, lambda name: _key_fields(name[0], is_prefix=name[1])),
-        "prefixes": _rankings(_without_repeats(prefixes), limit, _prefix_fields),
-        "clients": _rankings(clients, limit, _client_fields) if sees_state else None,
+        "keys": _rankings(keys, limit, _key_load),
+        "prefixes": _rankings(_without_repeats(prefixes), limit, _prefix_load),
+        "clients": _rankings(clients, limit, _client_load) if sees_state else None,
         "watchers": [_watcher_fields(watcher, sees_state=sees_state) for watcher in watchers],
     }
 
 
-def _rankings(table: Table, limit: int, name_fields: Callable[[Any], _Fields]) -> _Fields:
-    rankings = {}
-    for title, amount_of, variance in (("by_requests", requests_of, 4), ("by_bytes", bytes_of, 5)):
+def _rankings[Row](
+    table: Table, limit: int, row_of: Callable[[Any, Counts], Row]
+) -> documents.Rankings[Row]:
+    def ranking(amount_of: Callable[[Counts], float], variance: int) -> list[Row]:
         rows = [
             (-amount, name)
             for name, counts in table.items()
             if (amount := amount_of(counts))
             and counts[variance] <= (_MAX_RELATIVE_ERROR * amount) ** 2
         ]
-        rankings[title] = [
-            {**name_fields(name), **_count_fields(table[name])}
-            for _, name in heapq.nsmallest(limit, rows)
-        ]
-    return rankings
+        return [row_of(name, table[name]) for _, name in heapq.nsmallest(limit, rows)]
+
+    return {"by_requests": ranking(requests_of, 4), "by_bytes": ranking(bytes_of, 5)}
 
 
 def _without_repeats(prefixes: Table) -> Table:
@@ -113,7 +112,7 @@ def _without_repeats(prefixes: Table) -> Table:
     return {prefix: counts for prefix, counts in prefixes.items() if prefix not in repeats}
 
 
-def _count_fields(counts: Counts) -> _Fields:
+def _count_fields(counts: Counts) -> documents.Counts:
     reads, writes, read_bytes, written_bytes = map(round, counts[:4])
     return {
         "requests": reads + writes,
@@ -125,11 +124,10 @@ def _count_fields(counts: Counts) -> _Fields:
     }
 
 
-def _key_fields(key: bytes, *, is_prefix: bool) -> _Fields:
+def _key_fields(key: bytes, *, is_prefix: bool) -> documents.BusyKey:
     is_truncated = len(key) > SHOWN_KEY_BYTES
     shown = _whole_characters(key[:SHOWN_KEY_BYTES]) if is_truncated else key
-    fields = bytes_field("key", "key_encoding", shown)
-    return {**fields, "is_prefix": is_prefix, "truncated": is_truncated}
+    return {**key_fields(shown), "is_prefix": is_prefix, "truncated": is_truncated}
 
 
 def _whole_characters(start: bytes) -> bytes:
@@ -142,20 +140,30 @@ def _whole_characters(start: bytes) -> bytes:
     return start
 
 
-def _prefix_fields(prefix: bytes) -> _Fields:
-    return bytes_field("prefix", "prefix_encoding", prefix)
+def _key_load(name: tuple[bytes, bool], counts: Counts) -> documents.KeyLoad:
+    return {**_key_fields(name[0], is_prefix=name[1]), **_count_fields(counts)}
 
 
-def _client_fields(client: Client) -> _Fields:
+def _prefix_load(prefix: bytes, counts: Counts) -> documents.PrefixLoad:
+    return {**prefix_fields(prefix), **_count_fields(counts)}
+
+
+def _client_load(client: Client, counts: Counts) -> documents.ClientLoad:
+    return {**_client_fields(client), **_count_fields(counts)}
+
+
+def _client_fields(client: Client) -> documents.BusyClient:
     return {"client": client[0], "user": client[1] or None, "api": client[2]}
 
 
-def _watcher_fields(watcher: LaggingWatcher, *, sees_state: bool) -> _Fields:
+def _watcher_fields(watcher: LaggingWatcher, *, sees_state: bool) -> documents.Watcher:
+    client = _client_fields(watcher.client)
+    if not sees_state:
+        client["client"] = client["user"] = None
     return {
         **_key_fields(watcher.key, is_prefix=watcher.is_prefix),
         "member": watcher.member_id,
-        **_client_fields(watcher.client),
-        **({} if sees_state else {"client": None, "user": None}),
+        **client,
         "behind_seconds": round(watcher.behind_seconds, 1),
         "behind_revisions": watcher.behind_revisions,
     }

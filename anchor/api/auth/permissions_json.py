@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, cast
 from anchor.api.http.body import check_object
 from anchor.api.http.key_json import text_to_bytes
 from anchor.api.http.responses import bad_request
-from anchor.conventions.json_fields import bytes_field
+from anchor.conventions.json_fields import bytes_to_text
 from anchor.security.permissions import Permissions, is_single_key, prefix_range, single_key_range
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from anchor.documents import users as documents
     from anchor.fsm import KeyRange
 
 
@@ -71,7 +72,7 @@ def without_grants(permissions: Permissions, removed: Permissions) -> Permission
     ):
         for key_range in revoked:
             if key_range not in granted:
-                prefix = bytes_field("prefix", "encoding", key_range[0])["prefix"]
+                prefix = bytes_to_text(key_range[0])[0]
                 raise bad_request(
                     f'there is no such grant to {name} "{prefix}"; revoke it as it was granted'
                 )
@@ -97,7 +98,7 @@ def _parse_key_range(parsed: object) -> KeyRange:
     return single_key_range(content)
 
 
-def describe_permissions(permissions: Permissions) -> dict[str, object]:
+def describe_permissions(permissions: Permissions) -> documents.Permissions:
     """Return permissions in the format that ``parse_grants`` reads."""
     return {
         "read": [_describe_range(key_range) for key_range in permissions.reads],
@@ -108,5 +109,9 @@ def describe_permissions(permissions: Permissions) -> dict[str, object]:
     }
 
 
-def _describe_range(key_range: KeyRange) -> dict[str, str]:
-    return bytes_field("key" if is_single_key(key_range) else "prefix", "encoding", key_range[0])
+def _describe_range(key_range: KeyRange) -> documents.Grant:
+    text, encoding = bytes_to_text(key_range[0])
+    grant: documents.Grant = {"key": text} if is_single_key(key_range) else {"prefix": text}
+    if encoding != "utf-8":
+        grant["encoding"] = encoding
+    return grant

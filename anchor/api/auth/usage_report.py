@@ -17,6 +17,9 @@ from anchor.node.inspection import missing_members
 from anchor.security.users import token_id
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from anchor.documents.users import TokenUsage
     from anchor.node.inspection import Document, Report
     from anchor.node.store import Store
     from anchor.security.access_policy import AccessPolicy
@@ -64,14 +67,15 @@ class ClusterUsage:
     def __init__(self, reports: list[Report]) -> None:
         documents = {each.member_id: each.document for each in reports if each.document}
         self._tokens = [document["tokens"] for document in documents.values()]
-        self.missing = missing_members(reports) + [
+        self.missing: list[Mapping[str, object]] = [*missing_members(reports)]
+        self.missing += [
             {"id": member_id, **_IS_OPEN}
             for member_id, document in documents.items()
             if document["is_open"]
         ]
         self._since = None if self.missing else max(each["since"] for each in documents.values())
 
-    def describe(self, public_id: str, created: int) -> Document:
+    def describe(self, public_id: str, created: int) -> TokenUsage:
         """Return the field ``usage`` of a token that was created at this time."""
         seen = [tokens[public_id] for tokens in self._tokens if public_id in tokens]
         last = max(seen, key=itemgetter("time"), default=None)

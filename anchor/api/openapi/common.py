@@ -310,7 +310,6 @@ def optional(fields: dict[str, Json]) -> dict[str, Json]:
 
 
 SCHEMAS = {
-    "Encoding": choice("How bytes are written as text. The default is `utf-8`.", "utf-8", "base64"),
     "Expiry": record(
         {
             "ttl_seconds?": number(),

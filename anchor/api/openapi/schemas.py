@@ -2,7 +2,14 @@
 
 # ruff: noqa: E501 - a description stays on one line
 
-SCHEMAS: dict[str, dict[str, object]] = {
+from typing import Any
+
+SCHEMAS: dict[str, Any] = {
+    "Encoding": {
+        "enum": ["utf-8", "base64"],
+        "type": "string",
+        "description": "How bytes are written as text. The default is `utf-8`.",
+    },
     "MissingMember": {
         "type": "object",
         "properties": {
@@ -656,5 +663,772 @@ SCHEMAS: dict[str, dict[str, object]] = {
         },
         "required": ["witness", "members", "missing"],
         "description": "This node's view of the witness, and that of every member.",
+    },
+    "Finding": {
+        "type": "object",
+        "properties": {
+            "check": {
+                "type": "string",
+                "description": "A stable name. A check has one finding for each of its problems.",
+            },
+            "result": {"enum": ["pass", "warn", "fail"], "type": "string"},
+            "members": {
+                "type": "array",
+                "items": {"type": "string"},
+                "description": "The members that it concerns.",
+            },
+            "message": {"type": "string"},
+            "advice": {"type": ["string", "null"], "description": "What to do."},
+            "command": {
+                "type": ["string", "null"],
+                "description": "The shell command that does it.",
+            },
+        },
+        "required": ["check", "result", "members", "message", "advice", "command"],
+        "description": "A problem, or the statement that a check found none.",
+    },
+    "Examination": {
+        "type": "object",
+        "properties": {
+            "result": {
+                "enum": ["pass", "warn", "fail"],
+                "type": "string",
+                "description": "The worst result of any finding.",
+            },
+            "node_id": {"type": "string", "description": "The node that responded."},
+            "missing": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/MissingMember"},
+                "description": "The members whose data is not included.",
+            },
+            "findings": {"type": "array", "items": {"$ref": "#/components/schemas/Finding"}},
+            "reports": {"type": "object", "description": "For people. Its fields may change."},
+        },
+        "required": ["result", "node_id", "missing", "findings"],
+        "description": "The findings of all checks.",
+    },
+    "Applications": {
+        "type": "object",
+        "properties": {
+            "topics": {
+                "type": "array",
+                "items": {
+                    "type": "object",
+                    "properties": {
+                        "topic": {"enum": ["rollouts", "jobs", "services"], "type": "string"},
+                        "result": {
+                            "enum": ["fail", "warn", "unknown", "denied", "neutral", "pass"],
+                            "type": "string",
+                            "description": "`unknown` and `denied` mean that an incomplete search has found no problem. `neutral` means that there is no problem, but no item, or one that was not seen to work.",
+                        },
+                        "summary": {
+                            "type": "string",
+                            "description": "A few words for people, such as `2 rollouts failed`.",
+                        },
+                        "detail": {
+                            "type": "string",
+                            "description": "For people: some of the names, what was searched, or why that was incomplete.",
+                        },
+                    },
+                    "required": ["topic", "result", "summary", "detail"],
+                    "description": "The state of all applications of one kind.",
+                },
+            }
+        },
+        "required": ["topics"],
+        "description": "The topics, the worst first.",
+    },
+    "DiskUsage": {
+        "type": "object",
+        "properties": {
+            "prefix": {"type": "string"},
+            "prefix_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "separator": {"type": "string"},
+            "separator_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "keys": {"type": "integer", "format": "int64", "minimum": 0},
+            "bytes": {
+                "type": "integer",
+                "format": "int64",
+                "minimum": 0,
+                "description": "The size of the keys and their current values.",
+            },
+            "revision": {"type": "integer", "format": "int64", "minimum": 0},
+            "restricted": {
+                "type": "boolean",
+                "description": "Whether the caller may not read all of these keys.",
+            },
+            "children": {
+                "type": "array",
+                "items": {
+                    "oneOf": [
+                        {
+                            "type": "object",
+                            "properties": {
+                                "prefix": {"type": "string"},
+                                "prefix_encoding": {"$ref": "#/components/schemas/Encoding"},
+                                "keys": {"type": "integer", "format": "int64", "minimum": 0},
+                                "bytes": {
+                                    "type": "integer",
+                                    "format": "int64",
+                                    "minimum": 0,
+                                    "description": "The size of the keys and their current values.",
+                                },
+                            },
+                            "required": ["prefix", "keys", "bytes"],
+                            "description": "A sub-prefix.",
+                        },
+                        {
+                            "type": "object",
+                            "properties": {
+                                "key": {"type": "string"},
+                                "key_encoding": {"$ref": "#/components/schemas/Encoding"},
+                                "keys": {"type": "integer", "format": "int64", "minimum": 0},
+                                "bytes": {
+                                    "type": "integer",
+                                    "format": "int64",
+                                    "minimum": 0,
+                                    "description": "The size of the keys and their current values.",
+                                },
+                            },
+                            "required": ["key", "keys", "bytes"],
+                            "description": "A key that is in no sub-prefix.",
+                        },
+                    ]
+                },
+                "description": "The sub-prefixes, and the keys that are in none, largest first.",
+            },
+            "other": {
+                "type": "object",
+                "properties": {
+                    "keys": {"type": "integer", "format": "int64", "minimum": 0},
+                    "bytes": {
+                        "type": "integer",
+                        "format": "int64",
+                        "minimum": 0,
+                        "description": "The size of the keys and their current values.",
+                    },
+                    "children": {"type": "integer", "format": "int64", "minimum": 0},
+                },
+                "required": ["keys", "bytes", "children"],
+                "description": "The children that are not listed.",
+            },
+            "largest_keys": {
+                "type": "array",
+                "items": {
+                    "type": "object",
+                    "properties": {
+                        "key": {"type": "string"},
+                        "key_encoding": {"$ref": "#/components/schemas/Encoding"},
+                        "bytes": {"type": "integer", "format": "int64", "minimum": 0},
+                    },
+                    "required": ["key", "bytes"],
+                    "description": "One of the largest keys.",
+                },
+            },
+            "storage": {
+                "type": ["object", "null"],
+                "properties": {
+                    "node_id": {"type": "string"},
+                    "disk_bytes": {
+                        "type": "integer",
+                        "format": "int64",
+                        "minimum": 0,
+                        "description": "The data directory: the state, the log, snapshots and other files.",
+                    },
+                    "state_bytes": {
+                        "type": "integer",
+                        "format": "int64",
+                        "minimum": 0,
+                        "description": "Keys and history, compressed.",
+                    },
+                    "log_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+                    "snapshot_bytes": {
+                        "type": "integer",
+                        "format": "int64",
+                        "minimum": 0,
+                        "description": "Without the files that snapshots share with the state.",
+                    },
+                    "other_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+                    "history_bytes": {
+                        "type": "integer",
+                        "format": "int64",
+                        "minimum": 0,
+                        "description": "Before compression.",
+                    },
+                    "history_revisions": {"type": "integer", "format": "int64", "minimum": 0},
+                    "free_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+                    "quota_bytes": {
+                        "type": "integer",
+                        "format": "int64",
+                        "minimum": 0,
+                        "description": "0 for no quota.",
+                    },
+                    "quota_used_bytes": {
+                        "type": "integer",
+                        "format": "int64",
+                        "minimum": 0,
+                        "description": "What counts against the quota.",
+                    },
+                },
+                "required": [
+                    "node_id",
+                    "disk_bytes",
+                    "state_bytes",
+                    "log_bytes",
+                    "snapshot_bytes",
+                    "other_bytes",
+                    "history_bytes",
+                    "history_revisions",
+                    "free_bytes",
+                    "quota_bytes",
+                    "quota_used_bytes",
+                ],
+                "description": "Of this node. Needs the permission to see the state.",
+            },
+        },
+        "required": [
+            "prefix",
+            "separator",
+            "keys",
+            "bytes",
+            "revision",
+            "restricted",
+            "children",
+            "other",
+            "largest_keys",
+            "storage",
+        ],
+        "description": "The usage of a prefix.",
+    },
+    "SlowRequest": {
+        "type": "object",
+        "properties": {
+            "time": {"type": "string", "format": "date-time"},
+            "member": {"type": "string"},
+            "api": {"enum": ["http", "grpc", "etcd-json"], "type": "string"},
+            "operation": {
+                "type": "string",
+                "description": "A method and route, or the name of an etcd call.",
+            },
+            "key": {"type": "string"},
+            "key_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "prefix": {"type": "string"},
+            "prefix_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "range_end": {"type": "string"},
+            "range_end_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "status": {
+                "type": "string",
+                "description": "An HTTP or gRPC status, or `disconnected`.",
+            },
+            "failed": {"type": "boolean"},
+            "client": {"type": "string", "description": "Its address."},
+            "user": {"type": "string"},
+            "total_ms": {"type": "number"},
+            "stages_ms": {
+                "type": "object",
+                "properties": {
+                    "queueing": {"type": "number"},
+                    "replication": {"type": "number"},
+                    "disk": {"type": "number"},
+                    "apply": {"type": "number"},
+                    "sending": {"type": "number"},
+                },
+                "required": ["queueing", "replication", "disk", "apply", "sending"],
+                "description": "They add up to `total_ms`.",
+            },
+        },
+        "required": [
+            "time",
+            "member",
+            "api",
+            "operation",
+            "status",
+            "failed",
+            "total_ms",
+            "stages_ms",
+        ],
+        "description": "Keys that the caller may not read are omitted.",
+    },
+    "SlowRequests": {
+        "type": "object",
+        "properties": {
+            "requests": {"type": "array", "items": {"$ref": "#/components/schemas/SlowRequest"}},
+            "members": {
+                "type": "array",
+                "items": {
+                    "type": "object",
+                    "properties": {
+                        "id": {"type": "string"},
+                        "threshold_ms": {
+                            "type": "number",
+                            "description": "0 if the member records no slow requests.",
+                        },
+                        "count": {
+                            "type": "integer",
+                            "format": "int64",
+                            "minimum": 0,
+                            "description": "Its slow requests since it started.",
+                        },
+                    },
+                    "required": ["id", "threshold_ms", "count"],
+                    "description": "A member that has reported its slow requests.",
+                },
+            },
+            "missing": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/MissingMember"},
+                "description": "The members whose data is not included.",
+            },
+        },
+        "required": ["requests", "members", "missing"],
+        "description": "The newest slow requests of all members.",
+    },
+    "Load": {
+        "type": "object",
+        "properties": {
+            "total": {
+                "type": ["object", "null"],
+                "properties": {
+                    "requests": {"type": "integer", "format": "int64", "minimum": 0},
+                    "reads": {"type": "integer", "format": "int64", "minimum": 0},
+                    "writes": {"type": "integer", "format": "int64", "minimum": 0},
+                    "bytes": {"type": "integer", "format": "int64", "minimum": 0},
+                    "read_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+                    "written_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+                },
+                "required": ["requests", "reads", "writes", "bytes", "read_bytes", "written_bytes"],
+                "description": "Needs the permission to see the state, like `clients`.",
+            },
+            "keys": {
+                "type": "object",
+                "properties": {
+                    "by_requests": {
+                        "type": "array",
+                        "items": {"$ref": "#/components/schemas/KeyLoad"},
+                    },
+                    "by_bytes": {
+                        "type": "array",
+                        "items": {"$ref": "#/components/schemas/KeyLoad"},
+                    },
+                },
+                "required": ["by_requests", "by_bytes"],
+                "description": "The busiest first.",
+            },
+            "prefixes": {
+                "type": "object",
+                "properties": {
+                    "by_requests": {
+                        "type": "array",
+                        "items": {"$ref": "#/components/schemas/PrefixLoad"},
+                    },
+                    "by_bytes": {
+                        "type": "array",
+                        "items": {"$ref": "#/components/schemas/PrefixLoad"},
+                    },
+                },
+                "required": ["by_requests", "by_bytes"],
+                "description": "The busiest first.",
+            },
+            "clients": {
+                "type": ["object", "null"],
+                "properties": {
+                    "by_requests": {
+                        "type": "array",
+                        "items": {"$ref": "#/components/schemas/ClientLoad"},
+                    },
+                    "by_bytes": {
+                        "type": "array",
+                        "items": {"$ref": "#/components/schemas/ClientLoad"},
+                    },
+                },
+                "required": ["by_requests", "by_bytes"],
+                "description": "The busiest first.",
+            },
+            "watchers": {
+                "type": "array",
+                "items": {
+                    "type": "object",
+                    "properties": {
+                        "key": {"type": "string"},
+                        "key_encoding": {"$ref": "#/components/schemas/Encoding"},
+                        "is_prefix": {
+                            "type": "boolean",
+                            "description": "Whether it is the prefix of a listing, range or watch.",
+                        },
+                        "truncated": {
+                            "type": "boolean",
+                            "description": "Whether only the start of the key is shown.",
+                        },
+                        "client": {"type": ["string", "null"], "description": "Its address."},
+                        "user": {"type": ["string", "null"]},
+                        "api": {"enum": ["http", "grpc", "etcd-json"], "type": "string"},
+                        "member": {"type": "string"},
+                        "behind_seconds": {"type": "number"},
+                        "behind_revisions": {"type": "integer", "format": "int64", "minimum": 0},
+                    },
+                    "required": [
+                        "key",
+                        "is_prefix",
+                        "truncated",
+                        "client",
+                        "user",
+                        "api",
+                        "member",
+                        "behind_seconds",
+                        "behind_revisions",
+                    ],
+                    "description": "A watcher that is behind.",
+                },
+                "description": "The watchers that are behind.",
+            },
+            "seconds": {"type": "number", "description": "The period that the counts cover."},
+            "exact": {
+                "type": "boolean",
+                "description": "False if the counts are estimates from samples.",
+            },
+            "restricted": {
+                "type": "boolean",
+                "description": "Whether the caller may not read all of these keys.",
+            },
+            "members": {
+                "type": "array",
+                "items": {"type": "string"},
+                "description": "The members whose load is included.",
+            },
+            "missing": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/MissingMember"},
+                "description": "The members whose data is not included.",
+            },
+        },
+        "required": [
+            "total",
+            "keys",
+            "prefixes",
+            "clients",
+            "watchers",
+            "seconds",
+            "exact",
+            "restricted",
+            "members",
+            "missing",
+        ],
+        "description": "The recent load of all members.",
+    },
+    "KeyLoad": {
+        "type": "object",
+        "properties": {
+            "key": {"type": "string"},
+            "key_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "is_prefix": {
+                "type": "boolean",
+                "description": "Whether it is the prefix of a listing, range or watch.",
+            },
+            "truncated": {
+                "type": "boolean",
+                "description": "Whether only the start of the key is shown.",
+            },
+            "requests": {"type": "integer", "format": "int64", "minimum": 0},
+            "reads": {"type": "integer", "format": "int64", "minimum": 0},
+            "writes": {"type": "integer", "format": "int64", "minimum": 0},
+            "bytes": {"type": "integer", "format": "int64", "minimum": 0},
+            "read_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+            "written_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+        },
+        "required": [
+            "key",
+            "is_prefix",
+            "truncated",
+            "requests",
+            "reads",
+            "writes",
+            "bytes",
+            "read_bytes",
+            "written_bytes",
+        ],
+        "description": "The requests for a key.",
+    },
+    "PrefixLoad": {
+        "type": "object",
+        "properties": {
+            "prefix": {"type": "string"},
+            "prefix_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "requests": {"type": "integer", "format": "int64", "minimum": 0},
+            "reads": {"type": "integer", "format": "int64", "minimum": 0},
+            "writes": {"type": "integer", "format": "int64", "minimum": 0},
+            "bytes": {"type": "integer", "format": "int64", "minimum": 0},
+            "read_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+            "written_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+        },
+        "required": [
+            "prefix",
+            "requests",
+            "reads",
+            "writes",
+            "bytes",
+            "read_bytes",
+            "written_bytes",
+        ],
+        "description": "The requests for the keys with a prefix.",
+    },
+    "ClientLoad": {
+        "type": "object",
+        "properties": {
+            "client": {"type": ["string", "null"], "description": "Its address."},
+            "user": {"type": ["string", "null"]},
+            "api": {"enum": ["http", "grpc", "etcd-json"], "type": "string"},
+            "requests": {"type": "integer", "format": "int64", "minimum": 0},
+            "reads": {"type": "integer", "format": "int64", "minimum": 0},
+            "writes": {"type": "integer", "format": "int64", "minimum": 0},
+            "bytes": {"type": "integer", "format": "int64", "minimum": 0},
+            "read_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+            "written_bytes": {"type": "integer", "format": "int64", "minimum": 0},
+        },
+        "required": [
+            "client",
+            "user",
+            "api",
+            "requests",
+            "reads",
+            "writes",
+            "bytes",
+            "read_bytes",
+            "written_bytes",
+        ],
+        "description": "The requests of a client.",
+    },
+    "Grant": {
+        "description": "All keys with a prefix, or one key.",
+        "oneOf": [
+            {
+                "type": "object",
+                "properties": {
+                    "prefix": {"type": "string"},
+                    "encoding": {"$ref": "#/components/schemas/Encoding"},
+                },
+                "required": ["prefix"],
+                "description": "All keys with a prefix.",
+                "additionalProperties": False,
+            },
+            {
+                "type": "object",
+                "properties": {
+                    "key": {"type": "string", "minLength": 1},
+                    "encoding": {"$ref": "#/components/schemas/Encoding"},
+                },
+                "required": ["key"],
+                "description": "One key.",
+                "additionalProperties": False,
+            },
+        ],
+    },
+    "Permissions": {
+        "type": "object",
+        "properties": {
+            "read": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/Grant"},
+                "description": "The keys that may be read.",
+            },
+            "write": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/Grant"},
+                "description": "The keys that may be written and deleted.",
+            },
+            "state": {
+                "type": "boolean",
+                "description": "Allows reading the status, the events and the metrics.",
+            },
+            "compact": {"type": "boolean", "description": "Allows compacting the history."},
+            "admin": {"type": "boolean", "description": "Allows everything."},
+        },
+        "required": ["read", "write", "state", "compact", "admin"],
+        "description": "What a user or a role may do.",
+    },
+    "User": {
+        "type": "object",
+        "properties": {
+            "read": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/Grant"},
+                "description": "The keys that may be read.",
+            },
+            "write": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/Grant"},
+                "description": "The keys that may be written and deleted.",
+            },
+            "state": {
+                "type": "boolean",
+                "description": "Allows reading the status, the events and the metrics.",
+            },
+            "compact": {"type": "boolean", "description": "Allows compacting the history."},
+            "admin": {"type": "boolean", "description": "Allows everything."},
+            "name": {"type": "string"},
+            "roles": {
+                "type": "array",
+                "items": {"type": "string"},
+                "description": "Its etcd roles, which add further permissions.",
+            },
+            "tokens": {
+                "type": "array",
+                "items": {
+                    "type": "object",
+                    "properties": {
+                        "id": {
+                            "type": "string",
+                            "pattern": "^[0-9a-f]{12,64}$",
+                            "description": "The token's public id.",
+                        },
+                        "created": {
+                            "type": "integer",
+                            "format": "int64",
+                            "minimum": 0,
+                            "description": "In seconds since 1970.",
+                        },
+                        "expires": {
+                            "type": ["integer", "null"],
+                            "format": "int64",
+                            "minimum": 0,
+                            "description": "In seconds since 1970; null means never.",
+                        },
+                        "label": {"type": "string"},
+                        "origin": {
+                            "type": ["string", "null"],
+                            "description": "`administrator`, or `open` if anybody could create it. Null if it was not recorded.",
+                        },
+                        "usage": {
+                            "type": "object",
+                            "properties": {
+                                "last_used": {
+                                    "type": ["integer", "null"],
+                                    "format": "int64",
+                                    "minimum": 0,
+                                    "description": "The last use that a member knows, in seconds since 1970.",
+                                },
+                                "address": {
+                                    "type": ["string", "null"],
+                                    "description": "The address of that client, or of its proxy.",
+                                },
+                                "known_since": {
+                                    "type": ["integer", "null"],
+                                    "format": "int64",
+                                    "minimum": 0,
+                                    "description": "No use after this time is missing. Null while any member is `missing`.",
+                                },
+                                "watches": {
+                                    "type": "integer",
+                                    "format": "int64",
+                                    "minimum": 0,
+                                    "description": "The open watches, waits for locks and other streams with this token.",
+                                },
+                                "watch_addresses": {
+                                    "type": "array",
+                                    "items": {"type": "string"},
+                                    "description": "Up to 3 addresses of their clients.",
+                                },
+                            },
+                            "required": [
+                                "last_used",
+                                "address",
+                                "known_since",
+                                "watches",
+                                "watch_addresses",
+                            ],
+                            "description": "What the members have seen of the token. Only `GET /users?usage=true` has it.",
+                        },
+                    },
+                    "required": ["id", "created", "expires", "label", "origin"],
+                    "description": "One of a user's tokens.",
+                },
+            },
+        },
+        "required": ["read", "write", "state", "compact", "admin", "name", "roles", "tokens"],
+        "description": "A user with its own permissions.",
+    },
+    "Caller": {
+        "type": "object",
+        "properties": {
+            "secure": {"type": "boolean", "description": "Whether the node runs with `--secure`."},
+            "login_required": {
+                "type": "boolean",
+                "description": "Whether clients without credentials are denied.",
+            },
+            "user": {"type": ["string", "null"]},
+            "permissions": {
+                "anyOf": [{"$ref": "#/components/schemas/Permissions"}, {"type": "null"}]
+            },
+            "jwt": {
+                "type": "boolean",
+                "description": "Present if the request's token is the JWT of an issuer.",
+            },
+        },
+        "required": ["secure", "login_required", "user", "permissions"],
+        "description": "A caller, with the permissions of its roles included.",
+    },
+}
+UNNAMED: dict[str, Any] = {
+    "Users": {
+        "type": "object",
+        "properties": {
+            "users": {"type": "array", "items": {"$ref": "#/components/schemas/User"}},
+            "roles": {
+                "type": "object",
+                "additionalProperties": {"$ref": "#/components/schemas/Permissions"},
+                "description": "The etcd roles, by name.",
+            },
+            "blocked": {
+                "type": "array",
+                "items": {"type": "string"},
+                "description": "The removed users of issuers, whose JWTs are rejected.",
+            },
+            "missing": {
+                "type": "array",
+                "items": {
+                    "type": "object",
+                    "properties": {
+                        "id": {"type": "string"},
+                        "error": {"type": "string"},
+                        "detail": {"type": "string"},
+                    },
+                    "required": ["id", "error", "detail"],
+                    "description": "A member that cannot report the use of tokens, and why.",
+                },
+                "description": "With `usage=true`, the members that cannot report the use of tokens, and why.",
+            },
+        },
+        "required": ["users"],
+        "description": "All users, by name.",
+    },
+    "CreatedToken": {
+        "type": "object",
+        "properties": {
+            "id": {
+                "type": "string",
+                "pattern": "^[0-9a-f]{12,64}$",
+                "description": "The token's public id.",
+            },
+            "created": {
+                "type": "integer",
+                "format": "int64",
+                "minimum": 0,
+                "description": "In seconds since 1970.",
+            },
+            "expires": {
+                "type": ["integer", "null"],
+                "format": "int64",
+                "minimum": 0,
+                "description": "In seconds since 1970; null means never.",
+            },
+            "label": {"type": "string"},
+            "origin": {
+                "type": ["string", "null"],
+                "description": "`administrator`, or `open` if anybody could create it. Null if it was not recorded.",
+            },
+            "user": {"type": "string"},
+            "token": {"type": "string", "description": "The secret."},
+        },
+        "required": ["id", "created", "expires", "label", "origin", "user", "token"],
+        "description": "A new token.",
     },
 }

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from anchor.api.auth.usage_report import MAX_ADDRESSES
-from anchor.api.openapi import common
+from anchor.api.openapi import common, schemas
 from anchor.api.openapi.common import (
-    array,
     body,
     content,
-    count,
     done,
     flag,
-    nullable,
     operation,
     parameter,
     problem,
-    record,
     ref,
     response,
     strict,
@@ -23,7 +18,6 @@ from anchor.api.openapi.common import (
 )
 from anchor.security.names import NAME_RULE
 from anchor.security.tokens import MAX_LABEL_LENGTH, MAX_TTL_DAYS
-from anchor.security.users import TOKEN_ID_DIGITS
 
 _NAME = parameter(
     "path",
@@ -34,43 +28,12 @@ _NAME = parameter(
     ),
     "ann@example.com",
 )
-_TOKEN_ID = text("The token's public id.", pattern=f"^[0-9a-f]{{{TOKEN_ID_DIGITS},64}}$")
-_TOKEN_FIELDS = {
-    "id": _TOKEN_ID,
-    "created": count("In seconds since 1970."),
-    "expires": nullable(count("In seconds since 1970; null means never.")),
-    "label": text(),
-    "origin": nullable(
-        text("`administrator`, or `open` if anybody could create it. Null if it was not recorded.")
-    ),
-}
-_USAGE = record(
-    {
-        "last_used": nullable(count("The last use that a member knows, in seconds since 1970.")),
-        "address": nullable(text("The address of that client, or of its proxy.")),
-        "known_since": nullable(
-            count("No use after this time is missing. Null while any member is `missing`.")
-        ),
-        "watches": count("The open watches, waits for locks and other streams with this token."),
-        "watch_addresses": array(text(), f"Up to {MAX_ADDRESSES} addresses of their clients."),
-    },
-    "What the members have seen of the token. Only `GET /users?usage=true` has it.",
-)
-_MISSING = array(
-    record({"id": text(), "error": text(), "detail": text()}),
-    "With `usage=true`, the members that cannot report the use of tokens, and why.",
-)
+_TOKEN_ID = schemas.UNNAMED["CreatedToken"]["properties"]["id"]
 _TOKEN_OPTIONS = {
     "ttl": text(f"A duration such as `30d`, in whole seconds up to `{MAX_TTL_DAYS}d`."),
     "label": text("What the token is for.", maxLength=MAX_LABEL_LENGTH),
 }
-_PERMISSIONS = {
-    "read": array(ref("Grant"), "The keys that may be read."),
-    "write": array(ref("Grant"), "The keys that may be written and deleted."),
-    "state": flag("Allows reading the status, the events and the metrics."),
-    "compact": flag("Allows compacting the history."),
-    "admin": flag("Allows everything."),
-}
+_PERMISSIONS = schemas.SCHEMAS["Permissions"]["properties"]
 _APP = {"read": [{"prefix": "app/"}], "write": [{"key": "app/flag"}]}
 _GRANTED = {**_APP, "state": False, "compact": False, "admin": False}
 _TOKEN = {
@@ -81,8 +44,6 @@ _TOKEN = {
     "origin": "administrator",
 }
 _USER = content(ref("User"), {"name": "ann", **_GRANTED, "roles": [], "tokens": [_TOKEN]})
-_ROLES = record({}, "The etcd roles, by name.", additionalProperties=ref("Permissions"))
-_BLOCKED = array(text(), "The removed users of issuers, whose JWTs are rejected.")
 _UNKNOWN = {404: problem("`not_found`: it does not exist.")}
 _LAST = {409: problem("`last_administrator`: no administrator would remain.")}
 _LINKS = {
@@ -126,15 +87,7 @@ PATHS = {
             "listUsers",
             "List the users.",
             {
-                200: response(
-                    "All users, by name.",
-                    content(
-                        record(
-                            {"users": array(ref("User")), "roles?": _ROLES, "blocked?": _BLOCKED}
-                            | {"missing?": _MISSING}
-                        )
-                    ),
-                ),
+                200: response("All users, by name.", content(schemas.UNNAMED["Users"])),
                 400: problem("`bad_request`: `usage` is neither `true` nor `false`."),
                 **common.CLUSTER_ERRORS,
             },
@@ -186,7 +139,7 @@ PATHS = {
                 201: response(
                     "The token, which is never shown again.",
                     content(
-                        record({"user": text(), **_TOKEN_FIELDS, "token": text("The secret.")}),
+                        schemas.UNNAMED["CreatedToken"],
                         {"user": "ann", **_TOKEN, "token": "anchor_…"},
                     ),
                 )
@@ -212,35 +165,9 @@ PATHS = {
 }
 
 SCHEMAS = {
-    "Grant": {
-        "description": "All keys with a prefix, or one key.",
-        "oneOf": [
-            strict({"prefix": text(), "encoding?": common.ENCODING}),
-            strict({"key": text(minLength=1), "encoding?": common.ENCODING}),
-        ],
-    },
     "Grants": strict(common.optional(_PERMISSIONS), "Permissions, with at most 1,000 grants."),
     "TokenRequest": strict(
         common.optional(_PERMISSIONS | _TOKEN_OPTIONS),
         "A new user's permissions, and the token's TTL and label.",
-    ),
-    "Permissions": record(_PERMISSIONS),
-    "User": record(
-        {
-            "name": text(),
-            **_PERMISSIONS,
-            "roles": array(text(), "Its etcd roles, which add further permissions."),
-            "tokens": array(record({**_TOKEN_FIELDS, "usage?": _USAGE})),
-        }
-    ),
-    "Caller": record(
-        {
-            "secure": flag("Whether the node runs with `--secure`."),
-            "login_required": flag("Whether clients without credentials are denied."),
-            "user": nullable(text()),
-            "permissions": nullable(ref("Permissions")),
-            "jwt?": flag("Present if the request's token is the JWT of an issuer."),
-        },
-        "A caller, with the permissions of its roles included.",
     ),
 }

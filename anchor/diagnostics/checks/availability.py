@@ -22,7 +22,7 @@ BRIEF_SILENCE_MS = 5000  # a busy host can pause a member for seconds
 def check_quorum(cluster: Cluster) -> list[Finding]:
     """Fail without a quorum or without a leader that commits; warn if leaders do not last."""
     node_id, unready = cluster.node_id, cluster.local["unready"]
-    if "membership" in unready and cluster.local["status"]["role"] != "learner":
+    if "membership" in unready and cluster.status["role"] != "learner":
         fix = _join_fix(cluster)
         message = f"{node_id} does not serve: {unready['membership']}"
         return [Finding(Result.FAIL, message, [node_id], fix, is_provisional=True)]
@@ -30,7 +30,7 @@ def check_quorum(cluster: Cluster) -> list[Finding]:
     share = f"{len(cluster.voters) - len(down)} of {counted(len(cluster.voters), 'voter')}"
     if cluster.spare_voters < 0:
         remedy = "recover as 'help backups' describes"
-        if cluster.local["status"].get("archive"):
+        if cluster.status.get("archive"):
             remedy = (
                 "restore the archive with 'snapshot restore' if it has later writes than this "
                 f"node, and otherwise {remedy}"
@@ -99,7 +99,7 @@ def check_members(cluster: Cluster) -> list[Finding]:
                 else "Check the network. "
             )
         fix = start_fix(cluster, member_id, advice)
-        silent_ms = cluster.members[member_id].get("last_contact_ms") or 0  # none if it is new
+        silent_ms = cluster.peers[member_id].get("last_contact_ms") or 0  # none if it is new
         may_return = is_alive or silent_ms < BRIEF_SILENCE_MS
         problems.append(Finding(Result.WARN, message, [member_id], fix, may_return))
     if not wrong_recovery(cluster):  # A member closes the stream on which it rejects entries.
@@ -115,8 +115,8 @@ def _broken_paths(cluster: Cluster) -> list[Finding]:
     for target in sorted(cluster.alive):
         sources = [
             source
-            for source, document in cluster.documents.items()
-            if any(p["id"] == target and not p["connected"] for p in document["status"]["peers"])
+            for source, status in cluster.statuses.items()
+            if any(p["id"] == target and not p["connected"] for p in status["peers"])
         ]
         if sources:
             address = cluster.members[target]["address"]
@@ -206,11 +206,12 @@ def check_lag(cluster: Cluster) -> list[Finding]:
         return passed("not checked, because there is no leader")
     if wrong_recovery(cluster):
         return passed("not checked, because the members' logs conflict")
-    commit_index = max(each["status"]["commit_index"] for each in cluster.documents.values())
+    commit_index = max(each["commit_index"] for each in cluster.statuses.values())
     problems = []
     for member_id, document in cluster.documents.items():
-        behind = commit_index - document["status"]["applied_index"]
-        if document["status"]["leader_id"] is None:
+        status = cluster.statuses[member_id]
+        behind = commit_index - status["applied_index"]
+        if status["leader_id"] is None:
             message = f"{member_id} has no contact with the leader, {leader_id}"
             fix = _reconnect(cluster, member_id, leader_id)
         elif "caught_up" in document["unready"] and behind > 0:
@@ -225,7 +226,7 @@ def check_lag(cluster: Cluster) -> list[Finding]:
 
 def _reconnect(cluster: Cluster, member_id: str, leader_id: str) -> Fix:
     advice = f"Open the peer port between {member_id} and {leader_id}"
-    peers = cluster.documents[member_id]["status"]["peers"]
+    peers = cluster.statuses[member_id]["peers"]
     for peer in peers:
         if peer["connected"] and peer["id"] in cluster.voters and peer["id"] != leader_id:
             command = client_command(cluster, "leader", "transfer", peer["id"])
@@ -235,11 +236,11 @@ def _reconnect(cluster: Cluster, member_id: str, leader_id: str) -> Fix:
 
 
 def _catch_up(cluster: Cluster, member_id: str, leader_id: str) -> Fix:
-    leader, status = cluster.documents.get(leader_id), cluster.documents[member_id]["status"]
+    leader, status = cluster.documents.get(leader_id), cluster.statuses[member_id]
     if (
         leader is not None
         and leader["launch"]["settings"].get("snapshot-rate", "0") != "0"
-        and status["last_log_index"] + 1 < leader["status"]["first_log_index"]
+        and status["last_log_index"] + 1 < cluster.statuses[leader_id]["first_log_index"]
     ):
         deployment = deployment_of(cluster, leader_id)
         advice = f"It waits for a snapshot. {deployment.restart_advice} without the rate limit"

@@ -59,7 +59,7 @@ def check_backups(cluster: Cluster) -> list[Finding]:
             return _check_choice(cluster, backups) or passed(message)
         message += f", although one is due every {format_duration(interval)}"
     else:
-        uptime = max(cluster.documents[i]["status"]["uptime_seconds"] for i in backups)
+        uptime = max(cluster.statuses[i]["uptime_seconds"] for i in backups)
         if uptime <= GRACE_SECONDS:
             return passed("the first backup is due")
         message = f"there is no backup after {format_duration(uptime)}"
@@ -136,7 +136,7 @@ def _repair(cluster: Cluster, member_id: str, step: str) -> Fix:
 
 def check_archive(cluster: Cluster) -> list[Finding]:
     """Warn if uploads fail or lag; fail if they fail and the archive is a minute behind."""
-    statuses = {i: each["status"] for i, each in cluster.documents.items()}
+    statuses = cluster.statuses
     archives = {i: status["archive"] for i, status in statuses.items() if status["archive"]}
     if not archives:
         return passed("continuous backup is off")
@@ -160,9 +160,9 @@ def check_archive(cluster: Cluster) -> list[Finding]:
 
 def check_restore(cluster: Cluster) -> list[Finding]:
     """Fail if the last test restore failed; warn if none has passed for too long."""
-    statuses = {i: each["status"] for i, each in cluster.documents.items()}
-    archives = {i: status["archive"] or {} for i, status in statuses.items()}
-    checks = {i: each["restore_check"] for i, each in archives.items() if each.get("restore_check")}
+    statuses = cluster.statuses
+    archives = {i: archive for i, status in statuses.items() if (archive := status["archive"])}
+    checks = {i: check for i, each in archives.items() if (check := each.get("restore_check"))}
     if not checks:
         return passed("no restore check is scheduled")
     if failing := [i for i, check in checks.items() if check["failure"]]:
@@ -173,9 +173,9 @@ def check_restore(cluster: Cluster) -> list[Finding]:
         )
         message = f"the archive does not restore: {checks[failing[0]]['failure']}"
         return [Finding(Result.FAIL, message, failing, fix)]
-    if done := [check for check in checks.values() if check["age_seconds"] is not None]:
-        newest = min(done, key=itemgetter("age_seconds"))
-        seconds, limit = newest["age_seconds"], newest["interval_seconds"] + CHECK_GRACE_SECONDS
+    if done := [(age, c) for c in checks.values() if (age := c["age_seconds"]) is not None]:
+        seconds, newest = min(done, key=itemgetter(0))
+        limit = newest["interval_seconds"] + CHECK_GRACE_SECONDS
         ago = f"{format_duration(seconds)} ago"
         message = f"{ago}, {newest['note']}" if newest["note"] else f"a restore succeeded {ago}"
     else:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.conventions.text import counted
 from anchor.conventions.units import format_duration, format_size
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.diagnostics.findings import Cluster
+    from anchor.documents.status import Disk
 
 SLOW_SYNC_SECONDS = 0.1  # several times the median of a rotating disk
 QUOTA_WARNING_SHARE = 0.9
@@ -46,7 +47,7 @@ def check_space(cluster: Cluster) -> list[Finding]:
     """Fail if a disk is full; warn if it lacks room for a second reserve or copy of the data."""
     problems = []
     for member_id, document in cluster.documents.items():
-        disk = document["status"]["disk"]
+        disk = cluster.statuses[member_id]["disk"]
         state = "is full, so it rejects writes" if disk["full"] else "is nearly full"
         result = Result.FAIL if disk["full"] else Result.WARN
         for free, remedy in _shortages(disk):
@@ -57,17 +58,17 @@ def check_space(cluster: Cluster) -> list[Finding]:
             )
             fix = Fix(advice, deployment_of(cluster, member_id).move_data())
             problems.append(Finding(result, message, [member_id], fix))
-    least = min(each["status"]["disk"]["free_bytes"] for each in cluster.documents.values())
+    least = min(each["disk"]["free_bytes"] for each in cluster.statuses.values())
     if not problems and least >= UNLIMITED_BYTES:
         return passed("the file systems report no limit")
     return problems or passed(f"{format_size(least)} are free on the fullest disk")
 
 
-def _shortages(disk: dict[str, Any]) -> Iterator[tuple[str, str]]:
+def _shortages(disk: Disk) -> Iterator[tuple[str, str]]:
     """Yield what is free and the remedy, for inodes and for bytes if they are short."""
     free_inodes = disk["free_inodes"]  # None if the file system has no fixed number
     lacks_inodes = free_inodes is not None and free_inodes < 2 * disk["reserve_inodes"]
-    if lacks_inodes:
+    if free_inodes is not None and lacks_inodes:
         missing = 2 * disk["reserve_inodes"] - free_inodes
         yield f"{free_inodes} inodes", f"Delete {counted(missing, 'file')} of other programs"
     wanted_bytes = disk["reserve_bytes"] + max(disk["reserve_bytes"], disk["used_bytes"])
@@ -87,7 +88,7 @@ def check_quota(cluster: Cluster) -> list[Finding]:
         advice = "Find out why, and then run this, with etcdctl's options for any credentials"
         fix = Fix(advice, f"etcdctl --endpoints {word(local_endpoint(cluster))} alarm disarm")
         return [Finding(Result.FAIL, message, list(cluster.documents), fix)]
-    disks = {i: cluster.documents[i]["status"]["disk"] for i in cluster.leader_last()}
+    disks = {i: cluster.statuses[i]["disk"] for i in cluster.leader_last()}
     shares = {i: d["used_bytes"] / d["quota_bytes"] for i, d in disks.items() if d["quota_bytes"]}
     if not shares:
         return passed("no quota is set")

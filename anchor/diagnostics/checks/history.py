@@ -68,7 +68,7 @@ def check_revisions(cluster: Cluster) -> list[Finding]:
             fix = Fix(advice, deployment_of(cluster).subcommand("help", "reference-etcd"))
             problems.append(Finding(Result.WARN, message, [member_id], fix))
     summary = "no watch has had a rounded revision in the last 5 minutes"
-    if is_long(cluster.local["status"].get("revision") or 0):
+    if is_long(cluster.status.get("revision") or 0):
         summary += ", but revisions have 15 digits: read 'help reference-etcd' before using APISIX"
     return problems or passed(summary)
 

@@ -82,7 +82,7 @@ def check_far_leader(cluster: Cluster) -> list[Finding]:
     if leader_id not in distances:
         return passed("not measured" if len(cluster.voters) > 1 else "there is no other voter")
     able = [
-        i for i in distances if not (voters[i]["unready"] or voters[i]["status"]["disk"]["full"])
+        i for i in distances if not (voters[i]["unready"] or cluster.statuses[i]["disk"]["full"])
     ]
     nearest = min(able, key=distances.__getitem__, default=leader_id)
     current, best = distances[leader_id], distances[nearest]

@@ -27,6 +27,7 @@ from anchor.storage.state.view import StateView
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from anchor.documents.diagnostics import Storage
     from anchor.fsm import KeyRange
     from anchor.fsm.store import Items
     from anchor.node.consistency import Consistency
@@ -64,7 +65,7 @@ class Usage(NamedTuple):
     child_count: int
     children: list[Child]
     largest_keys: list[Child]
-    storage: dict[str, object] | None
+    storage: Storage | None
     restricted: bool = False
 
 
@@ -124,18 +125,19 @@ class UsageMeter:
         totals = tally.key_count, tally.size_bytes, tally.child_count
         return Usage(revision, *totals, *tally.finish(), storage=None)
 
-    def _storage(self) -> dict[str, object]:
+    def _storage(self) -> Storage:
         machine = self._deps.machine
-        history = {
-            "history_bytes": machine.history_bytes(),
-            "history_revisions": machine.revision - machine.compacted,
-        }
+        history_bytes, revisions = machine.history_bytes(), machine.revision - machine.compacted
         files = gevent.get_hub().threadpool.apply(measure_files, (self._deps.directory.path,))
         return {
             "node_id": self._deps.raft.id,
             "disk_bytes": sum(files),
-            **files._asdict(),
-            **history,
+            "state_bytes": files.state_bytes,
+            "log_bytes": files.log_bytes,
+            "snapshot_bytes": files.snapshot_bytes,
+            "other_bytes": files.other_bytes,
+            "history_bytes": history_bytes,
+            "history_revisions": revisions,
             "free_bytes": self._space.free_bytes,
             "quota_bytes": self._space.quota_bytes,
             "quota_used_bytes": self._space.used_bytes,

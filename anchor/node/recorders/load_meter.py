@@ -38,7 +38,7 @@ from __future__ import annotations
 import math
 import random
 import time
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from anchor.event_loop.request_trace import client_address
 from anchor.fsm import Put, Range, Transaction, prefix_end
@@ -48,6 +48,8 @@ from anchor.security.access_policy import current_caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
+
+    from anchor.documents.common import Api
 
 
 SAMPLES_PER_SECOND = 25
@@ -139,9 +141,11 @@ class LoadMeter:
         self._distance = math.ceil(self._interval * self._rng.expovariate(1.0))
 
 
-HTTP, GRPC, ETCD_JSON = "http", "grpc", "etcd-json"
+HTTP: Final = "http"
+GRPC: Final = "grpc"
+ETCD_JSON: Final = "etcd-json"
 
-type Client = tuple[str, str, str]
+type Client = tuple[str, str, Api]
 """A client's address, its user name or "", and the API that it uses."""
 
 
@@ -154,7 +158,7 @@ class Access(NamedTuple):
     size_bytes: int
 
 
-def current_client(api: str, host: str | None = None) -> Client:
+def current_client(api: Api, host: str | None = None) -> Client:
     """Return the client of the current request. On the event loop, ``host`` must be given."""
     return client_address.get() if host is None else host, current_caller.get().name, api
 
@@ -226,7 +230,7 @@ class LaggingStreams:
         self._clock = clock
         self._streams: dict[Stream, tuple[float, Client]] = {}
 
-    def add(self, stream: Stream, api: str) -> None:
+    def add(self, stream: Stream, api: Api) -> None:
         """Mark a stream as behind, unless it is already. Call this on the stream's greenlet."""
         if stream not in self._streams:
             self._streams[stream] = self._clock(), current_client(api)

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from anchor.client import Entry, KeyPage
     from anchor.client.http.connections import Response
+    from anchor.documents.diagnostics import Applications, Topic
 
 _BENCH_SILENCE_SECONDS = 15.0
 _MAX_LINE_BYTES = 1 << 20
@@ -117,9 +118,10 @@ class DashboardClient(Client):
         response = internal.write(self, request)
         return None if response.headers.get("X-Deleted") == "0" else revision_of(response)
 
-    def applications(self) -> list[dict[str, str]]:
+    def applications(self) -> list[Topic]:
         """Read the node's summary of rollouts, jobs and services."""
-        return list(self.administer("GET", "/applications")["topics"])
+        document: Applications = self.administer("GET", "/applications")
+        return list(document["topics"])
 
     def services_and_rollouts(self) -> Overview:
         """Read the states of all services and rollouts, even without a quorum."""

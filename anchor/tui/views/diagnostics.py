@@ -22,12 +22,14 @@ from anchor.tui.widgets import ConfirmDialog, bar
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
+    from anchor.documents.diagnostics import DiskUsage, Examination, SlowRequests
+    from anchor.documents.load import Load
     from anchor.reports.lines import Line
     from anchor.tui.canvas import Canvas
     from anchor.tui.model.client import DashboardClient
     from anchor.tui.views.context import Hint, ViewContext
-    from anchor.tui.views.panel import Document
 
+type Document = dict[str, Any]  # of ``/bench``
 
 _DOCTOR_TIMEOUT_SECONDS, _DU_TIMEOUT_SECONDS = 15.0, 60.0
 _RESULT_STYLES = {"fail": Style.REMOVED, "warn": WARNING, "pass": Style.ADDED}
@@ -39,19 +41,19 @@ _HISTOGRAM_TEXT_CELLS = 35  # beside a bar
 _CONSEQUENCE = "The writes compete with other clients, and stay in the history."
 
 
-class DoctorPanel(Panel):
+class DoctorPanel(Panel["Examination"]):
     """The findings of ``/doctor``, failures first."""
 
     name = "doctor"
     reload_seconds = 10.0
 
-    def request(self) -> Callable[[DashboardClient], Document]:
+    def request(self) -> Callable[[DashboardClient], Examination]:
         return lambda client: client.administer("GET", "/doctor", timeout=_DOCTOR_TIMEOUT_SECONDS)
 
     def hints(self) -> list[Hint]:
         return [("r", "check again"), ("j k", "scroll")]
 
-    def render(self, document: Document, canvas: Canvas) -> Iterator[Line]:  # noqa: ARG002 - any size
+    def render(self, document: Examination, canvas: Canvas) -> Iterator[Line]:  # noqa: ARG002 - any size
         style = _RESULT_STYLES[document["result"]]
         yield [(text, style) for text, _ in doctor.summary_line(document)]
         yield []
@@ -60,7 +62,7 @@ class DoctorPanel(Panel):
         yield from doctor.finding_lines(findings)
 
 
-class UsagePanel(ListPanel):
+class UsagePanel(ListPanel["DiskUsage"]):
     """The panel of ``/du``. It reloads only on request, because that reads every key."""
 
     name = "du"
@@ -70,7 +72,7 @@ class UsagePanel(ListPanel):
         self._open_key = open_key
         self._prefix = b""
         # Each has its prefix, its document and the item that was opened.
-        self._parents: list[tuple[bytes, Document | None, Mapping[str, Any]]] = []
+        self._parents: list[tuple[bytes, DiskUsage | None, Mapping[str, Any]]] = []
 
     def open(self, prefix: bytes) -> None:
         """Show a prefix, from which Esc leaves the screen."""
@@ -82,7 +84,7 @@ class UsagePanel(ListPanel):
         self.select(None)
         self.reset()
 
-    def request(self) -> Callable[[DashboardClient], Document]:
+    def request(self) -> Callable[[DashboardClient], DiskUsage]:
         path = f"/du?prefix={quote(self._prefix, safe='')}"
         return lambda client: client.administer("GET", path, timeout=_DU_TIMEOUT_SECONDS)
 
@@ -111,21 +113,21 @@ class UsagePanel(ListPanel):
         up = [("Esc", "up")] if self._parents else []
         return [("↵", "open"), *up, ("r", "count again")]
 
-    def render(self, document: Document, canvas: Canvas) -> Iterator[Line]:  # noqa: ARG002 - any size
+    def render(self, document: DiskUsage, canvas: Canvas) -> Iterator[Line]:  # noqa: ARG002 - any size
         name = show_key(bytes_of(document, "prefix")) or "All keys"
         readable = " (only the keys that you may read)" if document["restricted"] else ""
         yield [(name, Style.HEADING), (readable, Style.FAINT)]
         yield from du.usage_lines(document)
 
 
-class TopPanel(Panel):
+class TopPanel(Panel["Load"]):
     """The panel of ``/top``, for the last ten seconds."""
 
     name = "top"
     reload_seconds = 1.0
     _order = "requests"
 
-    def request(self) -> Callable[[DashboardClient], Document]:
+    def request(self) -> Callable[[DashboardClient], Load]:
         return lambda client: client.administer("GET", f"/top?seconds=10&limit={_MAX_TOP_ROWS}")
 
     def press(self, key: str) -> bool:
@@ -141,33 +143,28 @@ class TopPanel(Panel):
     def hints(self) -> list[Hint]:
         return [("b", f"rank by {self._other_order}"), ("p", "pause")]
 
-    def render(self, document: Document, canvas: Canvas) -> Iterator[Line]:
+    def render(self, document: Load, canvas: Canvas) -> Iterator[Line]:
         rows = max(_MIN_TOP_ROWS, (canvas.height - _FIXED_TOP_ROWS) // 3)
-        ranking = f"by_{self._order}"
-        shortened = {
-            table: document[table] and {ranking: document[table][ranking][:rows]}
-            for table in ("keys", "prefixes", "clients")
-        }
         yield [(f"Ranked by {self._order}", Style.FAINT)]
-        yield from top.format_load(document | shortened, self._order)
+        yield from top.format_load(document, self._order, max_rows=rows)
         if not document["watchers"]:
             yield []
             yield [("No watcher is behind", Style.FAINT)]
 
 
-class SlowPanel(ListPanel):
+class SlowPanel(ListPanel["SlowRequests"]):
     """The requests of ``/slow``, newest first."""
 
     name = "slow"
     reload_seconds = 2.0
 
-    def request(self) -> Callable[[DashboardClient], Document]:
+    def request(self) -> Callable[[DashboardClient], SlowRequests]:
         return lambda client: client.administer("GET", "/slow")
 
     def hints(self) -> list[Hint]:
         return [("j k", "select"), ("p", "pause")]
 
-    def render(self, document: Document, canvas: Canvas) -> Iterator[Line]:  # noqa: ARG002 - any size
+    def render(self, document: SlowRequests, canvas: Canvas) -> Iterator[Line]:  # noqa: ARG002 - any size
         requests = document["requests"]
         yield from slow.summary_lines(requests, document["members"])
         yield from ([(text, WARNING)] for text in slow.describe_missing(document))
@@ -176,7 +173,7 @@ class SlowPanel(ListPanel):
             yield from slow.table_lines(requests, self.context.model.clock)
 
 
-class BenchPanel(Panel):
+class BenchPanel(Panel[Document]):
     """The panel of ``/bench``. Its document is the plan, until a test has given a result."""
 
     name = "bench"
@@ -303,11 +300,11 @@ class DiagnosticsView:
 
     def __init__(self, context: ViewContext, show_key: Callable[[bytes], None]) -> None:
         self._usage, self._bench = UsagePanel(context, show_key), BenchPanel(context)
-        self._panels: list[Panel] = [
+        self._panels: list[Panel[Any]] = [
             DoctorPanel(context), self._usage, TopPanel(context), SlowPanel(context), self._bench,
         ]  # fmt: skip
         self._panel = self._panels[0]
-        self._tabs: list[tuple[int, int, Panel]] = []
+        self._tabs: list[tuple[int, int, Panel[Any]]] = []
 
     @property
     def is_stale(self) -> bool:

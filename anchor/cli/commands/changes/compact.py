@@ -19,6 +19,7 @@ from anchor.conventions.text import joined, printable
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
+    from anchor.documents.status import Cluster
 
 _REQUEST_SECONDS = 30.0
 _DIAGNOSIS_SECONDS = 5.0
@@ -32,7 +33,8 @@ def compact(client: Client, plan: RunSubcommand) -> int:
     except NoLeader, Unreachable, CommitUnknown:
         seconds = min(client.timeout, _DIAGNOSIS_SECONDS)
         with suppress(ClientError), reading("/cluster"):  # It needs no quorum.
-            for member in client.administer("GET", "/cluster", timeout=seconds)["missing"]:
+            cluster: Cluster = client.administer("GET", "/cluster", timeout=seconds)
+            for member in cluster["missing"]:
                 print_error(f"compact: cannot reach {member['id']}: {member['detail']}")
         raise
 

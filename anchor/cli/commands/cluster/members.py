@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.documents.members import Leader, ListedMember, Members
     from anchor.documents.status import Status
+    from anchor.documents.users import Caller
 
 MEMBERSHIP_TIMEOUT_MS = 35_000
 """Exceeds the node's 30 s timeout for a membership change, so that its response arrives."""
@@ -118,9 +119,8 @@ def remove(client: Client, plan: RunSubcommand) -> int:
 def _uses_tls(client: Client) -> bool:
     """Return whether the nodes have certificates. If they are slow to say, the endpoints decide."""
     try:
-        return bool(
-            client.administer("GET", "/whoami", timeout=PROBE_TIMEOUT_SECONDS).get("secure")
-        )
+        caller: Caller = client.administer("GET", "/whoami", timeout=PROBE_TIMEOUT_SECONDS)
+        return bool(caller.get("secure"))
     except ClientError:
         return any(each.startswith("https://") for each in client.endpoints)
 

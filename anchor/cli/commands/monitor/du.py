@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
+    from anchor.documents.diagnostics import DiskUsage
 
 _ROUTE = "/du"
 _RESTRICTED_NOTE = "only the keys that you may read are counted"
@@ -27,7 +28,9 @@ _FLAT_NOTE = "these keys have no sub-prefixes; --separator groups them by anothe
 def run(client: Client, plan: RunSubcommand) -> int:
     """Print the usage of a prefix."""
     prefix = plan.operands[0] if plan.operands else ""
-    usage = fetch(client, _ROUTE, consistency=plan.consistency, prefix=prefix, **plan.options)
+    usage: DiskUsage = fetch(
+        client, _ROUTE, consistency=plan.consistency, prefix=prefix, **plan.options
+    )
     if plan.as_json:
         write_json(usage)
         return OK

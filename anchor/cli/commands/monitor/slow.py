@@ -17,6 +17,7 @@ from anchor.reports.slow import describe_missing, summary_lines, table_lines
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
+    from anchor.documents.diagnostics import SlowRequests
 
 DEFAULT_LIMIT = 20
 MAX_KEY_CHARACTERS = 60
@@ -24,7 +25,7 @@ MAX_KEY_CHARACTERS = 60
 
 def run(client: Client, plan: RunSubcommand) -> int:
     """Print the newest slow requests, oldest first."""
-    document = fetch(client, "/slow", limit=plan.options.get("limit", DEFAULT_LIMIT))
+    document: SlowRequests = fetch(client, "/slow", limit=plan.options.get("limit", DEFAULT_LIMIT))
     if plan.as_json:
         output.write_json(document)
         return output.OK

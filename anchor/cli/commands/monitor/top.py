@@ -6,7 +6,7 @@ import os
 import sys
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from anchor.cli.options import value_types
 from anchor.cli.options.options import OWN, Option
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import RunSubcommand
     from anchor.client import Client
+    from anchor.documents.load import Load
     from anchor.reports.lines import Line
 
 _ROUTE = "/top"
@@ -43,7 +44,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
     if has_screen and not (plan.as_json or options.get("once")):
         _follow(partial(get, seconds=seconds or _LIVE_SECONDS, limit=limit or _LIVE_LIMIT), order)
         return OK
-    load = get(seconds=seconds, limit=limit)
+    load: Load = get(seconds=seconds, limit=limit)
     if plan.as_json:
         write_json(load)
     else:
@@ -53,7 +54,7 @@ def run(client: Client, plan: RunSubcommand) -> int:
     return OK
 
 
-def _follow(get: Callable[[], dict[str, Any]], order: str) -> None:
+def _follow(get: Callable[[], Load], order: str) -> None:
     """Redraw every second. Only the first request may fail: later errors are shown and retried."""
     load, failure = get(), ""
     refresh_at = time.monotonic() + _REFRESH_SECONDS
