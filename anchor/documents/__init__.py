@@ -5,5 +5,6 @@ dictionaries, so import the types only under ``TYPE_CHECKING``. Nothing validate
 later versions may add fields. A field that the last release does not send is ``NotRequired``.
 
 ``python -m tests.docs.reference`` turns the types and their docstrings into the schemas of
-``/openapi.json``. There, an ``int`` is a count: it is not negative, and may need 64 bits.
+``/openapi.json``. There, an ``int`` is a count: it is not negative, and may need 64 bits. Keep the
+order of the fields, which is that of the constructors' parameters in a generated Go client.
 """

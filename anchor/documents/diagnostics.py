@@ -73,10 +73,12 @@ class KeyUsage(KeyFields, Size):
     """A key that is in no sub-prefix."""
 
 
-class OtherUsage(Size):
-    """The children that are not listed."""
-
+class _Children(TypedDict):
     children: int
+
+
+class OtherUsage(_Children, Size):
+    """The children that are not listed."""
 
 
 class LargeKey(KeyFields):
@@ -114,12 +116,15 @@ class SeparatorFields(TypedDict):
     separator_encoding: NotRequired[Encoding]
 
 
-class DiskUsage(PrefixFields, SeparatorFields, Size):
-    """The usage of a prefix."""
-
+class _Scope(PrefixFields, SeparatorFields):
     revision: int
     restricted: bool
     """Whether the caller may not read all of these keys."""
+
+
+class DiskUsage(_Scope, Size):
+    """The usage of a prefix."""
+
     children: list[PrefixUsage | KeyUsage]
     """The sub-prefixes, and the keys that are in none, largest first."""
     other: OtherUsage

@@ -73,9 +73,7 @@ class LoadTables(TypedDict):
     """The watchers that are behind."""
 
 
-class Load(LoadTables):
-    """The recent load of all members."""
-
+class _Coverage(TypedDict):
     seconds: float
     """The period that the counts cover."""
     exact: bool
@@ -85,3 +83,7 @@ class Load(LoadTables):
     members: list[str]
     """The members whose load is included."""
     missing: Missing
+
+
+class Load(_Coverage, LoadTables):
+    """The recent load of all members."""

@@ -76,18 +76,24 @@ class ListedToken(Token):
     usage: NotRequired[TokenUsage]
 
 
-class CreatedToken(Token):
+class _Owner(TypedDict):
+    user: str
+
+
+class CreatedToken(_Owner, Token):
     """A new token."""
 
-    user: str
     token: str
     """The secret."""
 
 
-class User(Permissions):
+class _Name(TypedDict):
+    name: str
+
+
+class User(_Name, Permissions):
     """A user with its own permissions."""
 
-    name: str
     roles: list[str]
     """Its etcd roles, which add further permissions."""
     tokens: list[ListedToken]

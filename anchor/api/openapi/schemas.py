@@ -745,17 +745,17 @@ SCHEMAS: dict[str, Any] = {
             "prefix_encoding": {"$ref": "#/components/schemas/Encoding"},
             "separator": {"type": "string"},
             "separator_encoding": {"$ref": "#/components/schemas/Encoding"},
+            "revision": {"type": "integer", "format": "int64", "minimum": 0},
+            "restricted": {
+                "type": "boolean",
+                "description": "Whether the caller may not read all of these keys.",
+            },
             "keys": {"type": "integer", "format": "int64", "minimum": 0},
             "bytes": {
                 "type": "integer",
                 "format": "int64",
                 "minimum": 0,
                 "description": "The size of the keys and their current values.",
-            },
-            "revision": {"type": "integer", "format": "int64", "minimum": 0},
-            "restricted": {
-                "type": "boolean",
-                "description": "Whether the caller may not read all of these keys.",
             },
             "children": {
                 "type": "array",
@@ -800,6 +800,7 @@ SCHEMAS: dict[str, Any] = {
             "other": {
                 "type": "object",
                 "properties": {
+                    "children": {"type": "integer", "format": "int64", "minimum": 0},
                     "keys": {"type": "integer", "format": "int64", "minimum": 0},
                     "bytes": {
                         "type": "integer",
@@ -807,9 +808,8 @@ SCHEMAS: dict[str, Any] = {
                         "minimum": 0,
                         "description": "The size of the keys and their current values.",
                     },
-                    "children": {"type": "integer", "format": "int64", "minimum": 0},
                 },
-                "required": ["keys", "bytes", "children"],
+                "required": ["children", "keys", "bytes"],
                 "description": "The children that are not listed.",
             },
             "largest_keys": {
@@ -889,10 +889,10 @@ SCHEMAS: dict[str, Any] = {
         "required": [
             "prefix",
             "separator",
-            "keys",
-            "bytes",
             "revision",
             "restricted",
+            "keys",
+            "bytes",
             "children",
             "other",
             "largest_keys",
@@ -986,6 +986,25 @@ SCHEMAS: dict[str, Any] = {
     "Load": {
         "type": "object",
         "properties": {
+            "seconds": {"type": "number", "description": "The period that the counts cover."},
+            "exact": {
+                "type": "boolean",
+                "description": "False if the counts are estimates from samples.",
+            },
+            "restricted": {
+                "type": "boolean",
+                "description": "Whether the caller may not read all of these keys.",
+            },
+            "members": {
+                "type": "array",
+                "items": {"type": "string"},
+                "description": "The members whose load is included.",
+            },
+            "missing": {
+                "type": "array",
+                "items": {"$ref": "#/components/schemas/MissingMember"},
+                "description": "The members whose data is not included.",
+            },
             "total": {
                 "type": ["object", "null"],
                 "properties": {
@@ -1081,37 +1100,18 @@ SCHEMAS: dict[str, Any] = {
                 },
                 "description": "The watchers that are behind.",
             },
-            "seconds": {"type": "number", "description": "The period that the counts cover."},
-            "exact": {
-                "type": "boolean",
-                "description": "False if the counts are estimates from samples.",
-            },
-            "restricted": {
-                "type": "boolean",
-                "description": "Whether the caller may not read all of these keys.",
-            },
-            "members": {
-                "type": "array",
-                "items": {"type": "string"},
-                "description": "The members whose load is included.",
-            },
-            "missing": {
-                "type": "array",
-                "items": {"$ref": "#/components/schemas/MissingMember"},
-                "description": "The members whose data is not included.",
-            },
         },
         "required": [
-            "total",
-            "keys",
-            "prefixes",
-            "clients",
-            "watchers",
             "seconds",
             "exact",
             "restricted",
             "members",
             "missing",
+            "total",
+            "keys",
+            "prefixes",
+            "clients",
+            "watchers",
         ],
         "description": "The recent load of all members.",
     },
@@ -1248,6 +1248,7 @@ SCHEMAS: dict[str, Any] = {
     "User": {
         "type": "object",
         "properties": {
+            "name": {"type": "string"},
             "read": {
                 "type": "array",
                 "items": {"$ref": "#/components/schemas/Grant"},
@@ -1264,7 +1265,6 @@ SCHEMAS: dict[str, Any] = {
             },
             "compact": {"type": "boolean", "description": "Allows compacting the history."},
             "admin": {"type": "boolean", "description": "Allows everything."},
-            "name": {"type": "string"},
             "roles": {
                 "type": "array",
                 "items": {"type": "string"},
@@ -1343,7 +1343,7 @@ SCHEMAS: dict[str, Any] = {
                 },
             },
         },
-        "required": ["read", "write", "state", "compact", "admin", "name", "roles", "tokens"],
+        "required": ["name", "read", "write", "state", "compact", "admin", "roles", "tokens"],
         "description": "A user with its own permissions.",
     },
     "Caller": {
@@ -1403,6 +1403,7 @@ UNNAMED: dict[str, Any] = {
     "CreatedToken": {
         "type": "object",
         "properties": {
+            "user": {"type": "string"},
             "id": {
                 "type": "string",
                 "pattern": "^[0-9a-f]{12,64}$",
@@ -1425,10 +1426,9 @@ UNNAMED: dict[str, Any] = {
                 "type": ["string", "null"],
                 "description": "`administrator`, or `open` if anybody could create it. Null if it was not recorded.",
             },
-            "user": {"type": "string"},
             "token": {"type": "string", "description": "The secret."},
         },
-        "required": ["id", "created", "expires", "label", "origin", "user", "token"],
+        "required": ["user", "id", "created", "expires", "label", "origin", "token"],
         "description": "A new token.",
     },
 }
