@@ -132,8 +132,11 @@ def api():
     yield section("## Error codes", errors, note)
     note = "The usual `process_…` metrics are exported too. No label contains a key's name."
     yield section("## Metrics", (), note)
-    for title, metrics in {**SECTIONS, "Under etcd's names": ETCD_METRICS}.items():
+    for title, metrics in SECTIONS.items():
         yield section(f"### {title}", map(metric_item, metrics))
+    names = ", ".join(f"`{metric.name}`" for metric in ETCD_METRICS)
+    note = f"`/metrics` describes these, which serve etcd's alerts and dashboard: {names}."
+    yield section("### Under etcd's names", (), note)
 
 
 def metric_item(metric):

@@ -1,7 +1,7 @@
 """The series that etcd's standard alerts and Grafana dashboard use, under etcd's names.
 
 All are computed during a scrape, from anchor's own metrics and the gRPC server's counters. The
-manual's metrics reference is generated from ``ETCD_METRICS``, and lists what is left out.
+manual's metrics reference is generated from ``ETCD_METRICS``.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ ERRORS = {
         "bench_running": "The node is running another load test. Retry.",
         "sequence_gap": "An earlier write of the session is missing.",
         "sequence_forgotten": "The write was applied, but its response is no longer available.",
-        "session_full": "A retried write had exceeded an earlier limit on the keys of a session.",
+        "session_full": "A retried write had attached too many keys to its session.",
     },
     410: {
         "session_expired": "The session has expired or was deleted.",
@@ -103,7 +103,7 @@ ERRORS = {
         "stopping": "The node is shutting down. Try another node.",
         "wrong_cluster": "The node appears to belong to another cluster. Use another node.",
         "not_ready": "A check of `/readyz` failed; see `detail`.",
-        "upgrade_in_progress": "The cluster's protocol is too old, or no change has a time yet.",
+        "upgrade_in_progress": "Finish the upgrade. For a query by time: no change has a time yet.",
         "rights_changed": "Permissions changed while the request was in flight. Retry.",
         "transfer_failed": "The target did not become the leader.",
     },

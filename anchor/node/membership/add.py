@@ -63,6 +63,7 @@ if TYPE_CHECKING:
     from anchor.raft import Configuration
 
 IDENTIFY_TIMEOUT_SECONDS = 2.0
+_ADDRESS_HINT = "check the new node's --host and --advertise"
 
 
 class MemberAdder:
@@ -207,7 +208,8 @@ class MemberAdder:
         except ClientPort as error:
             raise MembershipError(str(error), UNREACHABLE) from None
         except TransportError as error:
-            raise MembershipError(f"no node responds at {address}: {error}", UNREACHABLE) from None
+            message = f"no node responds at {address}: {error}; {_ADDRESS_HINT}, and the firewall"
+            raise MembershipError(message, UNREACHABLE) from None
 
     def verify_node(self, request: JoinRequest) -> Identification:
         """Identify the node at the request's address. Raises MembershipError unless it matches.
@@ -218,7 +220,8 @@ class MemberAdder:
         identity = self.identify(request.address)
         if identity.member_id != request.member_id:
             raise MembershipError(
-                f"the node at {request.address} is {identity.member_id}, not {request.member_id}",
+                f"the node at {request.address} is {identity.member_id}, not {request.member_id}; "
+                f"{_ADDRESS_HINT}",
                 WRONG_NODE,
             )
         if request.incarnation and identity.cluster_id not in {"", self._cluster_id()}:

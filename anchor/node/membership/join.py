@@ -36,7 +36,7 @@ class Joiner:
         self._directory = deps.directory
         self._peers = deps.peers
         if not deps.peers and (cluster_id := deps.directory.identity.cluster_id):
-            self.reason = f"it waits for `member add` in cluster {cluster_id}"
+            self.reason = f"it waits for `member add` in cluster {cluster_id}; repeat that command"
         local = deps.local_member
         self._request = JoinRequest(
             local.id,

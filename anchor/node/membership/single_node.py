@@ -218,7 +218,10 @@ class SingleNodeGuard:
         )
         if self._has_other_members:
             path, cluster_id = self._directory.path, self._directory.identity.cluster_id
-            return f"{prefix}{path} belongs to cluster {cluster_id}: one is in the wrong cluster"
+            return (
+                f"{prefix}{path} belongs to cluster {cluster_id}: one is in the wrong cluster. "
+                "After a restore, move aside the directory that is older than the restore"
+            )
         restriction = "" if may_serve else ": serving only stale reads"
         if self._directory.identity.restored:
             return (

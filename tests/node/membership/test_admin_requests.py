@@ -140,6 +140,7 @@ def test_invalid_target_list_changes_nothing(targets: tuple[TargetMember, ...], 
     with pytest.raises(MembershipError) as caught:
         execute(world, membership, requests.Replace(targets))
     assert caught.value.code == code
+    assert ("--host and --advertise" in str(caught.value)) == (code != "membership_conflict")
     assert leader.raft.last_log_index == index
 
 

@@ -76,3 +76,16 @@ def test_rejoin_adds_a_removed_node_without_a_log_only_once() -> None:
     )
     joiner = Joiner(cast("NodeDependencies", deps))
     assert [list(joiner._request_join()) for _ in range(2)] == [[], ["removed"]]
+
+
+def test_a_node_whose_invitation_was_interrupted_asks_to_repeat_it() -> None:
+    deps = SimpleNamespace(
+        raft=None,
+        transport=None,
+        directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", lost_state="")),
+        peers=(),
+        local_member=Member("n3", "n3:1", incarnation=33),
+        join_options=JoinOptions(),
+    )
+    reason = Joiner(cast("NodeDependencies", deps)).reason
+    assert reason == "it waits for `member add` in cluster c; repeat that command"

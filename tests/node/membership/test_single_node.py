@@ -242,7 +242,7 @@ def test_multi_node_cluster_keeps_serving_if_a_peer_is_in_another_cluster(tmp_pa
         world.guard.check_peers([peer(OTHER_CLUSTER, "n2")])
         assert world.reason == ""
         (warning,) = world.messages()
-        assert warning.endswith("belongs to cluster ours: one is in the wrong cluster")
+        assert "belongs to cluster ours: one is in the wrong cluster. After a restore" in warning
 
 
 def test_joining_node_reports_no_conflict(tmp_path: Path) -> None:

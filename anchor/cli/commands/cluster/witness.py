@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     from anchor.client import Client
     from anchor.documents.status import Witness, WitnessViews
 
-FORCE_SWITCH = switch("force", "overwrite the record of another cluster")
+FORCE_SWITCH = switch(
+    "force", "overwrite the record of another cluster, which then cannot fail over"
+)
 
 
 def status(client: Client, plan: RunSubcommand) -> int:
