@@ -100,6 +100,13 @@ def test_the_commands_of_the_page_on_discovery_are_valid() -> None:
         assert isinstance(parse_command_line(words, {}, "anchor"), RunSubcommand), line
 
 
+@pytest.mark.parametrize("page", [README, *PAGES], ids=lambda path: path.name)
+def test_no_recipe_reaches_another_host_without_tls(page: Path) -> None:
+    """The tests that run the recipes would not notice, because they replace the addresses."""
+    hosts = set(re.findall(r"http://([\w.-]+):800\d", page.read_text()))
+    assert hosts <= {"localhost", "127.0.0.1", "anchor"}  # the last is a chart without TLS
+
+
 def test_every_unit_outlives_a_child_that_is_killed_for_its_memory() -> None:
     """Otherwise systemd stops ``exec``, which then reports no crash to its rollout."""
     text = "".join(page.read_text() for page in (README, *PAGES))

@@ -82,7 +82,7 @@ def test_discovery(proxies, page, shell):
         listed = json.loads(shell.run("./anchor.pyz services --all --json"))["instances"]
         return {each["address"]: each["state"] for each in listed}
 
-    for user in "web", "reader":
+    for user in "web", "reader", "coredns":
         shell.write(f"secure/{user}.token", page.run(f"token new {user}"))
     for name in "server", "opt/web/server":
         shell.script(name, f"exec {WEB_SERVER}")

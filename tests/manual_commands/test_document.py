@@ -76,7 +76,6 @@ def test_every_document_with_client_commands_has_a_test():
         if any(each.is_client for each in commands_in(text))
     }
     assert with_clients - set(TESTED) == {
-        "deploy",  # sets up a new cluster; see tests/etcd/snapshot/test_migration_page.py
         "kubernetes",  # only sets up new clusters; see tests/kubernetes, tests/compatibility
         "login-ci",  # needs an issuer; see tests/cluster/security/test_ci_login.py
         "login-people",  # needs a provider and oauth2-proxy; see tests/console/people

@@ -158,6 +158,8 @@ def test_http(page, shell, admin):
     assert json.loads(page.run("Accept"))["version"] == 4
     assert [e["value"] for e in json.loads(page.run("values="))["entries"]] == ["on", "from-etcd"]
     assert page.run("wait=30s") == "on"
+    shell.variables["TOKEN"] = shell.read("secure/app.token").strip()
+    assert page.run("Bearer", {"curl": "curl --disable"}) == "from-etcd"  # without .curlrc
     assert (page.run("ttl=15s"), page.run("DELETE"), page.run("-d 41")) == ("OK",) * 3
     page.run("etag=")
     assert page.run("-d 42") == "OK"
@@ -165,7 +167,9 @@ def test_http(page, shell, admin):
     assert ["x-replayed: true" in page.run("order").lower() for _ in range(2)] == [False, True]
 
     page.run("session=")
-    assert (page.run("workers/8"), page.run("X-Sequence")) == ("OK", "OK")
+    assert page.run("workers/8") == "OK"
+    numbered = 'curl -X PUT localhost:8001/kv/a -d 1 -H "X-Session: $session" -H "X-Sequence: 1"'
+    assert shell.run(numbered) == "OK"
     assert json.loads(page.run("keepalive"))["ttl_seconds"] == 60
     page.run("DELETE")
     assert admin.get("workers/8") is None
@@ -196,13 +200,10 @@ def test_etcd(page, shell, admin):
     shell.log_in("admin")
     page.run("TOKEN=")
     assert page.run("billing:") == "app/x\nfrom-etcd"
-    admin.put("/apisix/routes/1", "{}")
-    page.run("export --prefix /apisix/", {"old": "localhost"})
-    admin.delete("/apisix/routes/1")
-    page.run("import apisix.jsonl", {"new": "localhost"})
-    assert admin.get("/apisix/routes/1") == b"{}"
+    for user in "patroni", "apisix":  # tests/compatibility uses these tokens
+        page.run(f"token new {user}")
     page.omit("Moving from etcd to anchor")  # which is how this cluster began
-    page.omit("Moving from etcd with mutual TLS", "Moving from etcd with server certificates only")
+    page.omit("Moving from etcd with TLS")
     page.run("save anchor.db")
     restore = page.take("etcdutl snapshot restore").partition(" --name")[0]  # as a single member
     shell.run(restore)
@@ -212,12 +213,11 @@ def test_etcd(page, shell, admin):
         old = {"etcdctl --endpoints old:2379": plain}
         assert shell.run(f"{plain} get app/flag") == "app/flag\nrecent"
         admin.delete("app/flag")
-        page.run("save etcd.db", old)
-        page.run("import etcd.db", {"new": "localhost"})
+        shell.run(f"{plain} snapshot save etcd.db")
+        page.run("import etcd.db")
         assert admin.get("app/flag") == b"recent"
         admin.delete("app/flag")
-        secure = "--dest-cacert ca.crt --dest-user $ETCDCTL_USER https://localhost:8001"
-        with page.running("make-mirror", old | {"new:8001": secure}) as output:
+        with page.running("make-mirror", old) as output:
             eventually("it is copied", lambda: output() is not None and admin.get("app/flag"))
 
 

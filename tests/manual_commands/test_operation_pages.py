@@ -128,26 +128,30 @@ def test_backups(page, shell, past, admin):
 
 
 def test_membership(page, shell, past):
-    page.omit("Subcommands on an installed node's host")  # tests/packaging runs it
-    shell.run("./anchor.pyz secure add secure --node node4=localhost --node node5=localhost")
+    page.run("secure add")
+    shell.run("cp -r secure/node4 . && ./anchor.pyz secure add secure --node node5=localhost")
+    start = page.take("--id node4", {"--host 0.0.0.0 --advertise host4": "--host 10.0.0.4"})
+    with shell.running(f"{start} --dir joined"):
+        shell.run("./anchor.pyz ready --wait 2m --endpoints 10.0.0.4:8001")
+        assert members(shell) == ["node1", "node2", "node3", "node4"]
+        assert page.run("member remove") == "OK"
+    assert members(shell) == ["node1", "node2", "node3"]
+
     unused, learner = past.new_node("node4", 7004), past.new_node("node5", 7005, "--learner")
     unused._peers = []
     past.nodes.append(unused)
     unused.start()
     shell.run(f"./anchor.pyz ready --wait 2m --endpoints {unused.url}")
-    page.run("/join")
-    past.wait_until_healthy()
     assert page.run("member add") == "OK"
-    assert len(json.loads(page.run("/status"))["peers"]) == 3
+    past.wait_until_healthy()
+
     past.nodes.append(learner)
     learner.start()
     eventually("it has joined", lambda: (learner.status() or {}).get("role") == "learner")
-    page.run("/members")
+    wanted = [{"id": each.node_id, "addr": each.address} for each in past.nodes[2:]]
+    assert past.nodes[0].request("POST", "/members", json.dumps({"members": wanted}))[0] == 200
     shell.variables["ANCHOR_ENDPOINTS"] = learner.url
     assert members(shell) == ["node3", "node4", "node5"]
-    page.run("/remove", {"host1": "host3"})
-    assert page.run("member remove") == "OK"
-    assert members(shell) == ["node3", "node5"]
     shell.run("./anchor.pyz put app/flag moved")
     past.wait_until_archived()
     assert '"moved"' in shell.run(f"./anchor.pyz export --prefix app/ --archive {past.archive}")
@@ -174,8 +178,8 @@ def test_witness(page, shell, past, admin):
     shell.run('mkdir witness && ./anchor.pyz witness set "$PWD/witness"')
     status = page.take("witness status")
     eventually("both nodes use it", lambda: shell.run(f"{status} || true").count(" ok ") == 2)
-    page.run("export")
-    page.run("kill -9")
-    page.run("put greeting")
+    past.nodes[0].kill()
+    shell.variables["ANCHOR_ENDPOINTS"] = "localhost:8001,localhost:8002"
+    shell.run("./anchor.pyz put greeting hello")
     assert admin.get("greeting") == b"hello"
-    assert "writes are only on node2" in page.run("witness status", code=1)
+    assert "writes are only on node2" in shell.run("./anchor.pyz witness status", code=1)

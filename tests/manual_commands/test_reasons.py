@@ -8,12 +8,12 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.agent.discovery_page import file_text
 from tests.support.agent.discovery_programs import SERVER, server_pid
 from tests.support.agent.readers import A, records, running_prometheus, scraped
 from tests.support.console.chromium import running_browser, unpack
 from tests.support.console.key_store import press, submit
 from tests.support.console.tabs import Tabs
+from tests.support.docs.recipes import Recipes
 from tests.support.programs.conda import require_package
 from tests.support.programs.debian import require_packages
 from tests.support.programs.proxies import is_listening
@@ -55,12 +55,10 @@ def test_a_change_stops_at_the_first_host_where_it_fails(shell, admin):
 
 
 @pytest.mark.usefixtures("prometheus")
-def test_prometheus_and_coredns_find_an_instance_until_it_drains(coredns, shell):
+def test_prometheus_and_coredns_find_an_instance_until_it_drains(coredns, past, shell):
     shell.log_in_with("dns", "/skydns/", "instance-states//skydns/")
-    token = shell.read("secure/dns.token").strip()
-    secure = f"https://localhost:8001\ntls ca.crt\ncredentials dns {token}"
-    endpoints = "http://host1:8001 http://host2:8001 http://host3:8001"
-    shell.write("Corefile", file_text("Corefile", {endpoints: secure}))
+    recipes = Recipes(past.nodes, past.secure)
+    shell.write("Corefile", recipes.configuration("discovery", "Corefile", "coredns"))
     changes = {
         "host1:8001/services": "localhost:8001/services?prefix=/skydns/internal/",
         "reader.token": "secure/dns.token",

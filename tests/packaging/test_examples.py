@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import configparser
+import re
 import shlex
 import shutil
 import subprocess
@@ -15,6 +16,7 @@ from anchor.cli.parse import parse_command_line
 from anchor.cli.parse.actions import RunNode
 from tests.support.packaging.built_file import ROOT
 from tests.support.ports import consecutive_ports
+from tests.support.security.pki import create_pki
 
 pytestmark = pytest.mark.extended
 
@@ -37,6 +39,20 @@ def test_example_configuration_and_unit_make_one_cluster_of_three_hosts() -> Non
         assert settings.peers == tuple(f"{other}:7001" for other in hosts if other != host)
         assert settings.bootstrap_expect == len(hosts)
         assert settings.election_timeout_ms == 2000
+
+
+def test_the_manuals_config_file_equals_its_flags(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    page = (ROOT / "anchor/manual/deploy.md").read_text().replace("\\\n", "")
+    (toml,) = re.findall(r"<!-- anchor.toml -->\n```toml\n(.*?)```", page, re.DOTALL)
+    monkeypatch.chdir(create_pki(tmp_path / "secure", "node1"))
+    Path("anchor.toml").write_text(toml)
+    lines = re.findall(r"^\./anchor\.pyz (--.*)", page, re.MULTILINE)
+    with_flags, with_file = (parse_command_line(shlex.split(line), {}, "anchor") for line in lines)
+    assert isinstance(with_flags, RunNode), with_flags
+    assert isinstance(with_file, RunNode), with_file
+    assert with_file.settings == with_flags.settings
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")

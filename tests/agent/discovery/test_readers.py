@@ -21,6 +21,7 @@ from tests.support.agent.readers import SRV, A, records, running_prometheus, scr
 from tests.support.cli.processes import run
 from tests.support.cluster.processes import RESPONSE_SECONDS, running_cluster
 from tests.support.cluster.secure import running_secure_cluster
+from tests.support.docs.recipes import running_three_hosts
 from tests.support.etcd.client_programs import go_scenario, read_line
 from tests.support.ports import free_ports
 from tests.support.programs.conda import require_package
@@ -42,18 +43,18 @@ def stack():
         yield opened
 
 
-def test_coredns_serves_the_healthy_instances_with_a_short_ttl(url, tmp_path, stack):
+def test_coredns_serves_the_healthy_instances_with_a_short_ttl(tmp_path, stack):
+    cluster, recipes = stack.enter_context(running_three_hosts(tmp_path))
     (port,) = free_ports(1)
-    changes = {
-        ":53 {": f":{port} {{\n    bind 127.0.0.1",
-        "http://host1:8001 http://host2:8001 http://host3:8001": url,
-    }
-    (tmp_path / "Corefile").write_text(page.file_text("Corefile", changes))
+    corefile = recipes.configuration("discovery", "Corefile", "coredns")
+    local = {":53 {": f":{port} {{\n    bind 127.0.0.1"}
+    (tmp_path / "Corefile").write_text(page.adapted(corefile, local))
     stack.enter_context(running([require_package("coredns") / "coredns"], tmp_path))
     addresses = new_address("127.0.0.2"), new_address("127.0.0.3")
-    commands = [register_command("/skydns/", address) for address in addresses]
-    first, _ = [stack.enter_context(running(c, tmp_path, ANCHOR_ENDPOINTS=url)) for c in commands]
-    client = stack.enter_context(Client(url))
+    commands = [register_command("--prefix /skydns/", address) for address in addresses]
+    first, _ = [stack.enter_context(running(c, tmp_path, **recipes.variables)) for c in commands]
+    node = cluster.nodes[0]
+    client = stack.enter_context(Client(node.url, ca=recipes.ca, token=node.token))
     stack.enter_context(client.register("web2", "127.0.0.4:1", prefix="/skydns/internal/"))
     eventually("CoreDNS listens", lambda: is_listening(port))
 

@@ -2,14 +2,14 @@
 
 import json
 import re
+import ssl
 import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 from email.utils import formatdate
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 
@@ -18,6 +18,8 @@ from anchor.client import Client, ClientError, CommitUnknown, Key, Refused
 from anchor.client.http.responses import is_transient
 from tests.support.cli.processes import COMMAND, environment, run
 from tests.support.client.blocking_adapter import client_kind, pytest_generate_tests
+from tests.support.cluster.processes import RESPONSE_SECONDS, HttpsConnection
+from tests.support.docs.recipes import running_three_hosts
 from tests.support.ports import free_ports
 from tests.support.programs.proxies import (
     FailingProxy,
@@ -26,6 +28,7 @@ from tests.support.programs.proxies import (
     running_haproxy,
     running_nginx,
 )
+from tests.support.security.pki import create_pki, files_in
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -33,7 +36,6 @@ pytestmark = pytest.mark.system
 # run each test with the blocking and the asyncio client
 __all__ = ["client_kind", "pytest_generate_tests"]
 
-MANUAL = Path(__file__).parents[3] / "anchor/manual/http.md"
 ODD_KEYS = (
     *(b"a//b", b"/lead", b"trail/", b"a/./b", b"a/../b", b".", b"..", b"/", b"../../status"),
     *(b"a%2Fb", b"a\\b", b"a;b", b"a?b=c&d#e", b"a+b c", b"\0\n\xff", b"\xff", "é/ü".encode()),
@@ -60,39 +62,112 @@ def proxy(node):
         yield running
 
 
-@contextmanager
-def from_manual(kind, directory, cluster):
-    (port,) = free_ports(1)
-    text = re.search(rf"<!-- {kind} -->\n```\w+\n(.*?)```", MANUAL.read_text(), re.DOTALL)[1]
-    for number, node in enumerate(cluster.nodes, 1):
-        text = text.replace(f"host{number}:8001", f"127.0.0.1:{node.http_port}")
-    text = re.sub(r"(listen|bind) :?80\b", rf"\1 127.0.0.1:{port}", text)
-    with (running_nginx if kind == "nginx" else running_haproxy)(directory, port, text) as url:
-        yield url + ("/anchor/" if kind == "nginx" else "")
-
-
-@pytest.fixture(params=["plain nginx", "plain haproxy", "nginx", "haproxy"])
-def url(request, tmp_path, cluster, node):
-    start = {"plain nginx": plain_nginx, "plain haproxy": plain_haproxy}.get(request.param)
-    with start(tmp_path, node) if start else from_manual(request.param, tmp_path, cluster) as found:
+@pytest.fixture(scope="module")
+def recipes(tmp_path_factory):
+    with running_three_hosts(tmp_path_factory.mktemp("tls")) as (_, found):
         yield found
 
 
-def test_every_call_reaches_its_own_key(url, direct):
-    with Client(url) as client:
-        first = {key: client.put(key, b"old " + key, ttl=600) for key in ODD_KEYS}
-        for key in ODD_KEYS:
-            client.put_if(key, key, first[key])
-        assert {each.key: each.value for each in direct.items()} == {key: key for key in ODD_KEYS}
-        for key in ODD_KEYS:
-            assert client.get(key, revision=first[key].revision) == b"old " + key
-            assert client.entry(key).key == client.get(key) == key
-            client.delete(key)
-            assert (client.get(key), direct.get(key)) == (None, None)
+class ManualProxy:
+    """nginx or HAProxy with the manual's configuration, and a certificate from another CA."""
+
+    def __init__(self, kind, directory, recipes):
+        (self._port,) = free_ports(1)
+        self._kind, self._directory = kind, directory / f"{kind}-{self._port}"
+        files = files_in(create_pki(self._directory, "proxy") / "proxy")
+        self.ca = self._directory / "ca.crt"
+        self.url = f"https://127.0.0.1:{self._port}{'/anchor' if kind == 'nginx' else ''}"
+        certificate, key = files.certificate.read_text(), files.key.read_text()
+        for suffix, content in {"crt": certificate, "key": key, "pem": certificate + key}.items():
+            (self._directory / f"proxy.{suffix}").write_text(content)
+        text = recipes.configuration("http", kind).replace("/etc/proxy", str(self._directory))
+        self.configuration = re.sub(r"(listen|bind) :?443\b", rf"\1 127.0.0.1:{self._port}", text)
+
+    def running(self):
+        start = running_nginx if self._kind == "nginx" else running_haproxy
+        return start(self._directory, self._port, self.configuration)
+
+    def statuses(self, token=""):
+        """List the keys twice for each node, and return the statuses of the responses."""
+        context, found = ssl.create_default_context(cafile=self.ca), set()
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        path = f"{self.url.partition(str(self._port))[2]}/kv"
+        for _ in range(6):
+            options = {"timeout": RESPONSE_SECONDS, "context": context}
+            with closing(HttpsConnection("127.0.0.1", self._port, **options)) as connection:
+                connection.request("GET", path, headers=headers)
+                found.add(connection.getresponse().status)
+        return found
 
 
-def test_watches_and_lock_queues_are_not_buffered(url, direct):
-    with Client(url) as client, client.watch("k") as watch, ThreadPoolExecutor(1) as pool:
+@pytest.fixture(params=["plain nginx", "plain haproxy", "nginx", "haproxy"])
+def clients(request, tmp_path):
+    """A client behind a proxy and a direct one. The manual's proxies use TLS and a token."""
+    with ExitStack() as stack:
+        if start := {"plain nginx": plain_nginx, "plain haproxy": plain_haproxy}.get(request.param):
+            node = request.getfixturevalue("node")
+            proxied = Client(stack.enter_context(start(tmp_path, node)))
+            direct = Client(node.url)
+        else:
+            recipes = request.getfixturevalue("recipes")
+            node, proxy = recipes.nodes[0], ManualProxy(request.param, tmp_path, recipes)
+            stack.enter_context(proxy.running())
+            proxied = Client(proxy.url, ca=proxy.ca, token=node.token)
+            direct = Client(node.url, ca=recipes.ca, token=node.token)
+        yield stack.enter_context(proxied), stack.enter_context(direct)
+        for key in [each.key for each in direct.keys().entries]:
+            direct.delete(key)
+
+
+@pytest.mark.blocking
+@pytest.mark.parametrize(("kind", "failure"), [("nginx", 502), ("haproxy", 503)])
+def test_the_manuals_proxy_needs_a_token_and_verifies_the_nodes(tmp_path, recipes, kind, failure):
+    token, proxy = recipes.nodes[0].token, ManualProxy(kind, tmp_path, recipes)
+    with proxy.running():
+        assert (proxy.statuses(token), proxy.statuses()) == ({200}, {401})
+    misled = ManualProxy(kind, tmp_path, recipes)
+    misled.configuration = misled.configuration.replace(str(recipes.ca), str(misled.ca))
+    with misled.running():
+        assert misled.statuses(token) == {failure}
+
+
+@pytest.mark.blocking
+def test_the_manuals_proxies_avoid_a_node_that_cannot_serve(tmp_path):
+    with running_three_hosts(tmp_path) as (cluster, recipes), ExitStack() as stack:
+        kinds = "nginx", "haproxy", "haproxy"
+        proxies = nginx, haproxy, unchecked = [ManualProxy(k, tmp_path, recipes) for k in kinds]
+        unchecked.configuration = unchecked.configuration.replace("option httpchk GET /readyz", "")
+        leader = cluster.leader()
+        token, other = leader.token, next(each for each in cluster.nodes if each is not leader)
+        for proxy in proxies:
+            stack.enter_context(proxy.running())
+            assert proxy.statuses(token) == {200}
+
+        assert leader.request("POST", "/remove", json.dumps({"id": other.node_id}))[0] == 200
+        eventually("the removed node fails requests", lambda: 410 in unchecked.statuses(token))
+        eventually("the health check excludes it", lambda: haproxy.statuses(token) == {200})
+        assert unchecked.statuses(token) == nginx.statuses(token) == {200, 410}
+
+        other.kill_and_wait()
+        assert nginx.statuses(token) == haproxy.statuses(token) == {200}
+
+
+def test_every_call_reaches_its_own_key(clients):
+    client, direct = clients
+    first = {key: client.put(key, b"old " + key, ttl=600) for key in ODD_KEYS}
+    for key in ODD_KEYS:
+        client.put_if(key, key, first[key])
+    assert {each.key: each.value for each in direct.items()} == {key: key for key in ODD_KEYS}
+    for key in ODD_KEYS:
+        assert client.get(key, revision=first[key].revision) == b"old " + key
+        assert client.entry(key).key == client.get(key) == key
+        client.delete(key)
+        assert (client.get(key), direct.get(key)) == (None, None)
+
+
+def test_watches_and_lock_queues_are_not_buffered(clients):
+    client, direct = clients
+    with client.watch("k") as watch, ThreadPoolExecutor(1) as pool:
         direct.put("k", "1")
         assert next(watch).value == b"1"
         waiter = client.lock("l", wait=30)

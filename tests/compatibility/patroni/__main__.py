@@ -9,9 +9,9 @@ import tempfile
 from pathlib import Path
 from statistics import median
 
-from tests.benchmarks.harness.stores import Anchor, Etcd, Store
+from tests.benchmarks.harness.stores import Etcd, Store
 from tests.compatibility.patroni.programs import Programs
-from tests.compatibility.patroni.rounds import Round, running_databases
+from tests.compatibility.patroni.rounds import Round, SecureAnchor, running_databases
 from tests.compatibility.patroni.two_hosts import FAILURES, roles_of_round, running_hosts
 from tests.support.programs.debian import NotFoundError
 
@@ -38,7 +38,7 @@ def main() -> int:
     directory = Path(tempfile.mkdtemp(prefix="patroni-"))
     if arguments.witness is not None:
         return fail_hosts(directory, programs, arguments)
-    store: Store = (Etcd if arguments.etcd else Anchor)(directory / "store")
+    store: Store = (Etcd if arguments.etcd else SecureAnchor)(directory / "store")
     print(f"logs and data are in {directory}; with {store.name}, seconds without a row:")
     print(" ".join(f"{name.replace('_', ' '):>17}" for name in Round._fields))
     done: list[Round] = []

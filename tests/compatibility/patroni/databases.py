@@ -5,7 +5,6 @@ from __future__ import annotations
 import http.client
 import json
 import os
-import re
 import signal
 import subprocess
 from contextlib import suppress
@@ -15,19 +14,7 @@ from typing import Any
 from tests.compatibility.patroni.programs import NOBODY, Programs
 from tests.support.ports import free_ports
 
-MANUAL = Path(__file__).parents[3] / "anchor/manual/etcd.md"
 SCOPE = "rows"
-
-
-def store_configuration(addresses: list[str]) -> str:
-    """Return the manual's Patroni configuration, with these store addresses filled in."""
-    match = re.search(r"^# patroni.yml\n(.*?)^```", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
-    assert match, "the manual has no patroni.yml example"
-    snippet = match[1]
-    for number, address in enumerate(addresses, 1):
-        assert f"host{number}:8001" in snippet
-        snippet = snippet.replace(f"host{number}:8001", address)
-    return snippet
 
 
 class Database:

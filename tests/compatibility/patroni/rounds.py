@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
-from tests.compatibility.patroni.databases import Database, store_configuration
+from tests.benchmarks.harness.stores import Anchor
+from tests.compatibility.patroni.databases import Database
 from tests.compatibility.patroni.replication import Replication, wait_until
+from tests.support.docs.recipes import Recipes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -15,6 +17,7 @@ if TYPE_CHECKING:
 
     from tests.benchmarks.harness.stores import Store
     from tests.compatibility.patroni.programs import Programs
+    from tests.support.cluster.processes import Cluster
 
 
 class Round(NamedTuple):
@@ -26,14 +29,29 @@ class Round(NamedTuple):
     switched_over: float
 
 
+class SecureAnchor(Anchor):
+    """A cluster with TLS, as the manual's configuration of Patroni expects."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.enable_tls(directory / "secure")
+        self.recipes = Recipes(cast("Cluster", self._cluster).nodes, directory / "secure")
+
+
+def _store_configuration(store: Store) -> str:
+    if isinstance(store, SecureAnchor):
+        return store.recipes.configuration("etcd", "patroni.yml", "patroni")
+    return f"etcd3:\n  hosts: {','.join(url.removeprefix('http://') for url in store.urls())}\n"
+
+
 class Databases(Replication):
     """Two databases that use all nodes of a running store."""
 
     def __init__(self, directory: Path, programs: Programs, store: Store, ttl: int) -> None:
         databases = [Database(name, directory, programs, ttl) for name in ("db1", "db2")]
-        addresses = [url.removeprefix("http://") for url in store.urls()]
+        configuration = _store_configuration(store)
         for database in databases:
-            database.configure(store_configuration(addresses))
+            database.configure(configuration)
         super().__init__(directory, programs, databases)
         self._store = store
 

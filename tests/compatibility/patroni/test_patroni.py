@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.benchmarks.harness.stores import Anchor
 from tests.compatibility.patroni.programs import POSTGRESQL, Programs
-from tests.compatibility.patroni.rounds import running_databases
+from tests.compatibility.patroni.rounds import SecureAnchor, running_databases
 from tests.compatibility.patroni.rows import Row, find_violations
 from tests.compatibility.patroni.two_hosts import Roles, running_hosts
 from tests.support.cluster.network import unavailable_reason
@@ -22,7 +21,7 @@ TTL = 20
 @pytest.mark.long
 def test_postgresql_fails_over_only_when_needed_and_loses_no_rows(tmp_path: Path) -> None:
     require_packages("bookworm", *POSTGRESQL)
-    store = Anchor(tmp_path / "store")
+    store = SecureAnchor(tmp_path / "store")
     with running_databases(tmp_path, Programs(), store, TTL) as databases:
         assert databases.kill_primary() < 2 * TTL  # Patroni's TTL, doubled for a busy machine
         databases.restart_store_leader(kills=True)

@@ -13,6 +13,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import yaml
+
+from anchor.security import pki_directory
 from tests.compatibility.patroni.databases import Database
 from tests.compatibility.patroni.programs import Programs
 from tests.compatibility.patroni.replication import TIMEOUT_SECONDS, Replication, wait_until
@@ -20,16 +23,30 @@ from tests.compatibility.patroni.rows import Writer, find_two_primaries
 from tests.soak.faults.host import admin_request
 from tests.soak.witness.pair import Pair, PairHost
 from tests.soak.witness.scenarios import accepts_write
+from tests.support.cluster.secure import make_secure
+from tests.support.docs.recipes import Recipes
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 # A lost host is silent and its programs are killed. An isolated one reaches neither the other host
 # nor the witness. After a link failure, both still reach the witness.
 FAILURES = ("loss", "isolation", "link")
-STORE = """\
-etcd3:
-  hosts: localhost:8001
-  use_proxies: true
-"""
+
+
+class SecurePair(Pair):
+    """Two hosts with TLS, whose certificates are in ``secure``."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, "directory", flags=())
+        self.secure = create_pki(directory / "secure")
+
+    def _new_host(
+        self, number: int, ports: tuple[int, int], peers: list[str], address: str
+    ) -> PairHost:
+        host = super()._new_host(number, ports, peers, address)
+        pki_directory.add(self.secure, {host.node_id: [address]})
+        make_secure(host, self.secure)
+        return host
 
 
 class Roles(NamedTuple):
@@ -68,13 +85,15 @@ def roles_of_round(number: int) -> list[Roles]:
 class TwoHosts(Replication):
     """Each Patroni uses only the node on its own host."""
 
-    def __init__(self, directory: Path, programs: Programs, pair: Pair, ttl: int) -> None:
+    def __init__(self, directory: Path, programs: Programs, pair: SecurePair, ttl: int) -> None:
         self._pair = pair
         self._nodes: dict[Database, PairHost] = {}
         self._monitors: list[Writer] = []
+        recipe = Recipes(pair.all, pair.secure).configuration("etcd", "patroni.yml", "patroni")
         for number, node in enumerate(pair.all, 1):
             database = Database(f"db{number}", directory, programs, ttl, node.host)
-            database.configure(STORE.replace("localhost:8001", f"{node.host}:{node.http_port}"))
+            own_node = {"hosts": f"{node.host}:{node.http_port}", "use_proxies": True}
+            database.configure(json.dumps({"etcd3": yaml.safe_load(recipe)["etcd3"] | own_node}))
             shim = str(pair.directory / "own_address.so")
             database.environment = {"LD_PRELOAD": shim, "OWN_ADDRESS": node.host}
             self._nodes[database] = node
@@ -174,7 +193,7 @@ def running_hosts(directory: Path, programs: Programs, ttl: int) -> Iterator[Two
     """Run both hosts with anchor's default settings, and end them."""
     (directory / "store").mkdir()
     with (
-        Pair(directory / "store", "directory", flags=()) as pair,
+        SecurePair(directory / "store") as pair,
         TwoHosts(directory, programs, pair, ttl).running() as hosts,
     ):
         yield hosts

@@ -1,7 +1,6 @@
 """APISIX's requests, from real lua-cjson, after each jump of the revision by any release."""
 
 import json
-import re
 from contextlib import closing
 from http.client import HTTPConnection
 
@@ -19,7 +18,7 @@ from tests.support.released.running import (
     single_node,
     start,
 )
-from tests.support.released.versions import RELEASED, ROOT
+from tests.support.released.versions import RELEASED
 from tests.support.waiting import READY_SECONDS
 
 pytestmark = pytest.mark.system
@@ -102,12 +101,10 @@ def test_long_revisions_stay_and_are_reported_until_the_keys_are_copied(node, et
     wait_for(node, "revisions", "warn", "127.0.0.1")
     assert "rejected a watch of 127.0.0.1" in node.log_path.read_text()
 
-    manual = (ROOT / "anchor/manual/reference-etcd.md").read_text()
     with single_node(tmp_path / "second", None, NEWEST_PROTOCOL) as new:
-        local = {"old:8001": endpoint(node), "new:8001": endpoint(new)}
-        local["apisix.jsonl"] = tmp_path / "keys.jsonl"
-        for line in re.findall(r"anchor.pyz (.*apisix.jsonl.*)", manual):
-            done = run_subcommand(None, *(local.get(word, word) for word in line.split()))
+        file = tmp_path / "keys.jsonl"
+        for target, *words in (node, "export", "--prefix=/apisix/", file), (new, "import", file):
+            done = run_subcommand(None, *words, "--endpoints", endpoint(target))
             assert done.returncode == 0, done.stderr
         with Client(endpoint(new)) as client:
             assert len(client.keys("/apisix/routes/").entries) == 11

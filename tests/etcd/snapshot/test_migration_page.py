@@ -4,12 +4,14 @@ Each host is a directory with its own loopback address. Only addresses, ports an
 directory differ from the page.
 """
 
+import json
 import os
 import re
 import shlex
 import shutil
 import subprocess
 import textwrap
+from base64 import b64decode
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -19,9 +21,12 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from tests.support.cluster import forking
 from tests.support.cluster.manual_setup import arguments_of
-from tests.support.cluster.processes import ROOT, Cluster, command, running_cluster
+from tests.support.cluster.processes import ROOT, Cluster, command
+from tests.support.cluster.secure import running_secure_cluster
+from tests.support.docs.recipes import Recipes
 from tests.support.etcd.servers import EtcdCluster, Stubs, program, running_etcd
 from tests.support.ports import free_ports
+from tests.support.security.pki import create_pki
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -49,6 +54,11 @@ ANONYMOUS = "etcdctl --endpoints https://host1:8001 --cacert ca.pem"
 TIMEOUTS = "ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s"
 GUIDE = "anchor.pyz help etcd-tls"
 REFERENCE = "reference-etcd.md"
+START_ETCD = (  # with its usual flags, but listening for clients only on localhost
+    "etcd --name etcd1 --data-dir /var/lib/etcd --listen-peer-urls https://0.0.0.0:2380 "
+    "--peer-auto-tls --listen-client-urls http://localhost:2379 "
+    "--advertise-client-urls http://host1:2379"
+)
 
 
 def commands_under(heading, page="etcd.md"):
@@ -114,7 +124,7 @@ def create_hosts(directory, old, peer_port, client_port):
     for number, address in HOSTS.items():
         own = {
             "--id node1": f"--id node{number}",
-            "secure/node1": f"secure/node{number}",
+            "--secure node1": f"--secure node{number}",
             "--name etcd1": f"--name etcd{number}",
             "--advertise host1": f"--advertise host{number}",
             "-urls https://host1": f"-urls https://host{number}",
@@ -126,6 +136,15 @@ def create_hosts(directory, old, peer_port, client_port):
         home = directory / f"host{number}"
         hosts.append(Host(home, own | common, XDG_CONFIG_HOME=str(home), **ports))
     return hosts
+
+
+def create_certificates(hosts):
+    """Create them on the first host, and give each host its own directory and the CA."""
+    first, nodes = hosts[0], [f"--node node{number}=host{number}" for number in HOSTS]
+    first.run(f"./anchor.pyz secure new ./secure {' '.join(nodes)}")
+    for number, host in enumerate(hosts, 1):
+        shutil.copytree(first.directory / f"secure/node{number}", host.directory / f"node{number}")
+        shutil.copy(first.directory / "secure/ca.crt", host.directory)
 
 
 def fill(etcd):
@@ -154,8 +173,9 @@ def check_and_write(address, before):
 
 
 def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
+    """Permissive mode lets the test's clients continue without TLS."""
     save, info, restore, start = commands_under("Moving from etcd to anchor")
-    save_back, restore_back, start_etcd, *enable_auth = commands_under("Moving from anchor to etcd")
+    save_back, restore_back, *enable_auth = commands_under("Moving from anchor to etcd")
     peer_port, client_port = free_ports(2)
 
     with running_etcd(tmp_path / "old") as old:
@@ -167,13 +187,14 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
         hosts[0].run(save)
 
     assert "Restored 2 keys" in hosts[0].run(restore)
+    create_certificates(hosts)
     addresses = {"hosts": list(HOSTS.values()), "ports": [peer_port] * 3 + [client_port] * 3}
     with Cluster(tmp_path, 3, **addresses) as cluster:
         for host, node in zip(hosts, cluster.nodes, strict=True):
-            host.start_server(node, start)
+            host.start_server(node, f"{start} --secure-mode permissive")
         cluster.wait_until_healthy()
         keys = check_and_write(f"{HOSTS[3]}:{client_port}", keys)
-        hosts[0].run(save_back)
+        hosts[0].run_script(save_back)
         for node in cluster.nodes:
             assert node.stop() == 0
 
@@ -183,7 +204,7 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
         for host in hosts:
             host.run(restore_back)
         for host, member in zip(hosts, etcd.nodes, strict=True):
-            host.start_server(member, start_etcd)
+            host.start_server(member, START_ETCD)
         local = f"{LOCALHOSTS[3]}:{client_port}"
         eventually("etcd serves", lambda: is_serving(local))
         with pytest.raises(ConnectionRefusedError):
@@ -191,7 +212,7 @@ def test_cluster_moves_from_etcd_to_anchor_and_back(tmp_path):
         check_and_write(local, keys)
         hosts[2].run_script(*enable_auth)
         etcd.nodes[2].stop()
-        hosts[2].start_server(etcd.nodes[2], start_etcd.replace("localhost", "host3"))
+        hosts[2].start_server(etcd.nodes[2], START_ETCD.replace("localhost", "host3"))
         eventually("etcd serves other hosts", etcd.nodes[2].status)
         read = "etcdctl --endpoints host3:2379 get config"
         assert "user name is empty" in hosts[0].error_of(read)
@@ -228,7 +249,7 @@ def restored_with_certificates(directory, certificates):
 
 
 def test_errors_lead_to_the_steps_for_mutual_tls(tmp_path, certificates):
-    create, start, *use = commands_under("Moving from etcd with mutual TLS", REFERENCE)
+    create, start, *use = commands_under("Moving from etcd with TLS", REFERENCE)
     client = f"{ANONYMOUS} --cert client.pem --key client-key.pem"
     connection = "--endpoints host1:8001 --ca ca.pem --cert client.pem --key client-key.pem"
     with restored_with_certificates(tmp_path, certificates) as (hosts, nodes):
@@ -252,41 +273,73 @@ def test_errors_lead_to_the_steps_for_mutual_tls(tmp_path, certificates):
         assert "user name is empty" in first.error_of(f"{ANONYMOUS} get app/rate")
 
 
-def test_errors_lead_to_the_steps_for_server_certificates(tmp_path, certificates):
-    create, start, *use = commands_under(
-        "Moving from etcd with server certificates only", REFERENCE
-    )
+@pytest.mark.parametrize("keeps_certificates", [False, True])
+def test_after_a_move_to_tls_a_client_needs_a_token(tmp_path, certificates, keeps_certificates):
+    *_, start = commands_under("Moving from etcd to anchor")
+    use = commands_under("Authenticating etcd clients")
     with restored_with_certificates(tmp_path, certificates) as (hosts, nodes):
         first = hosts[0]
-        assert GUIDE in first.error_of(start.replace("--secure ./secure/node1", ""))
-        assert create in first.run(f"./{GUIDE}")
-
-        first.run(create)
-        for host, name in zip(hosts[1:], ("secure/node2", "secure/node3"), strict=True):
-            shutil.copytree(first.directory / name, host.directory / name)
-        (first.directory / "secure/ca.key").unlink()
+        create_certificates(hosts)
+        if keeps_certificates:
+            (flags,) = re.findall(r"`(--cert-file [^`]*)`", first.run(f"./{GUIDE}"))
+            start = f"{start} {' '.join(flags.split())}"
+            assert GUIDE in first.error_of(start.replace("--secure node1", ""))
+            shutil.copy(first.directory / "ca.pem", first.directory / "ca.crt")
         for host, node in zip(hosts, nodes, strict=True):
             host.start_server(node, start)
-        assert first.run_script(*use).endswith("app/rate\n19\n")
-        assert "user name is empty" in first.error_of(f"{ANONYMOUS} get app/rate")
+        administrator = (
+            "export ANCHOR_ENDPOINTS=host1:8001 ANCHOR_CA=ca.crt",
+            "export ANCHOR_TOKEN_FILE=secure/admin.token",
+            "./anchor.pyz ready --wait 2m",
+        )
+        read = "\n".join(use).replace("app/x", "app/rate")
+        assert first.run_script(*administrator, read).endswith("app/rate\n19\n")
+        anonymous = ANONYMOUS.replace("ca.pem", "ca.crt")
+        assert "user name is empty" in first.error_of(f"{anonymous} get app/rate")
+
+
+def test_in_permissive_mode_plaintext_clients_keep_the_access_that_they_had(tmp_path):
+    save, _, restore, start = commands_under("Moving from etcd to anchor")
+    peer_port, client_port = free_ports(2)
+    with running_etcd(tmp_path / "old") as old:
+        first, *_ = hosts = create_hosts(tmp_path, old, peer_port, client_port)
+        for line in "put k v", "user add root", "user grant-role root root", "auth enable":
+            first.run(f"etcdctl --endpoints old:2379 {line}")
+        first.run(f"{save} --user root:pw")
+    first.run(restore)
+    create_certificates(hosts)
+    ports = [peer_port] * 3 + [client_port] * 3
+    with Cluster(tmp_path, 3, hosts=list(HOSTS.values()), ports=ports) as cluster:
+        for host, node in zip(hosts, cluster.nodes, strict=True):
+            host.start_server(node, f"{start} --secure-mode permissive")
+        first.run("./anchor.pyz ready --wait 2m --endpoints host1:8001")
+        read = "etcdctl --endpoints http://host1:8001 get k"
+        assert first.run(f"{read} --user root:pw") == "k\nv\n"
+        assert "user name is empty" in first.error_of(read)
 
 
 def test_keys_are_copied_without_their_leases(tmp_path):
-    mirror, save, load = commands_under("Copying keys into a running cluster", REFERENCE)
-    with running_etcd(tmp_path / "old") as old, running_cluster(tmp_path, 1) as cluster:
-        address = f"127.0.0.1:{cluster.nodes[0].http_port}"
-        host = Host(tmp_path / "host", {"old:2379": old.address, "new:8001": address})
+    mirror, load = commands_under("Copying keys into a running cluster", REFERENCE)
+    secure = create_pki(tmp_path / "secure", "node1")
+    with running_etcd(tmp_path / "old") as old, running_secure_cluster(secure, 1) as cluster:
+        (node,) = cluster.nodes
+        addresses = {"old:2379": old.address, "host1:8001": f"127.0.0.1:{node.http_port}"}
+        host = Host(tmp_path / "host", addresses, **Recipes([node], secure).variables)
+        (host.directory / "secure").symlink_to(secure)
         fill(old)
-        with Stubs(address) as new:
 
-            def is_copied():
-                found = [(each.key, each.value, each.lease) for each in new.call(EVERYTHING).kvs]
-                return found == [(b"config", b"v", 0), (b"worker", b"v", 0)]
+        def is_copied():
+            everything = json.dumps({"key": "AA==", "range_end": "AA=="})
+            listed = json.loads(node.request("POST", "/v3/kv/range", everything)[2]).get("kvs", [])
+            found = [(b64decode(each["key"]), b64decode(each["value"])) for each in listed]
+            has_lease = any("lease" in each for each in listed)
+            return found == [(b"config", b"v"), (b"worker", b"v")] and not has_lease
 
-            with ExitStack() as running:
-                host.run_in_background(mirror, running)
-                eventually("the keys are mirrored", is_copied)
-            new.call(pb.DeleteRangeRequest(key=b"\0", range_end=b"\0"))
-            host.run(save)
-            host.run(load)
-            assert is_copied()
+        with ExitStack() as running:
+            host.run_in_background(shlex.join(["sh", "-c", f"exec {mirror}"]), running)
+            eventually("the keys are mirrored", is_copied)
+        for key in "config", "worker":
+            assert node.request("DELETE", f"/kv/{key}")[0] == 200
+        host.run("etcdctl --endpoints old:2379 snapshot save etcd.db")
+        host.run(load)
+        assert is_copied()

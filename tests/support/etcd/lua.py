@@ -11,16 +11,22 @@ ALL_REJECTED = {"missed with 400": 10, "not swapped with 400": 10}
 
 
 def unpack_lua():
-    return require_packages("bookworm", "lua5.1", "lua-cjson", "lua-socket", "libreadline8")
+    packages = "lua5.1", "lua-cjson", "lua-sec", "lua-socket", "libreadline8"
+    return require_packages("bookworm", *packages)
 
 
 def run_apisix(node):
     """Watch and swap 10 routes, and return the number of each outcome."""
+    return run_configured_apisix(node.url)
+
+
+def run_configured_apisix(url, *secure):
+    """Do the same at a URL. For TLS, ``secure`` has the CA's file, the user and the password."""
     root = unpack_lua()
     environment = {
         "LUA_PATH": f"{root}/usr/share/lua/5.1/?.lua",
         "LUA_CPATH": f"{next(root.glob('usr/lib/*/lua/5.1'))}/?.so",
         "LD_LIBRARY_PATH": str(next(root.glob("lib/*"))),
     }
-    words = [root / "usr/bin/lua5.1", Path(__file__).with_name("apisix.lua"), str(node.http_port)]
+    words = [root / "usr/bin/lua5.1", Path(__file__).with_name("apisix.lua"), url, *secure]
     return json.loads(subprocess.check_output(words, env=environment))
