@@ -111,7 +111,7 @@ SUBCOMMANDS = {
         "LOCATION is the absolute path of a directory that all nodes share, s3://BUCKET/KEY, or "
         "https://HOST:PORT/KEY in another cluster. Every voter must be up, and tests the storage "
         "with its own credentials. Safe to retry.",
-        examples=("anchor.pyz witness set /mnt/shared/witness",), page="witness",
+        examples=("anchor.pyz witness set /mnt/shared/witness",), page="reference-operations",
         switches=(FORCE_SWITCH,), check=_check_location,
         timeout_ms=MEMBERSHIP_TIMEOUT_MS, what_to_check="the witness",
     ),
