@@ -53,9 +53,13 @@ def test_the_readme_marks_its_start_and_test_commands() -> None:
     assert {marked["start"], marked["tests"]} <= {*first_screen}
 
 
-def test_the_readme_links_to_every_page() -> None:
+def test_every_page_has_a_link_in_the_readme_or_is_a_reference_with_one_in_a_task_page() -> None:
     section = README.read_text().partition("\n## Manual\n")[2]
-    assert sorted(re.findall(r"anchor/manual/([\w-]+)\.md", section)) == sorted(manual.pages())
+    linked = {*re.findall(r"anchor/manual/([\w-]+)\.md", section)}
+    for page in PAGES:
+        if not page.stem.startswith(("reference-", "releases")):
+            linked |= {*re.findall(r"\]\((reference-\w+)\.md", page.read_text())}
+    assert linked == {*manual.pages()}
 
 
 def anchors(document: Path) -> set[str]:

@@ -31,6 +31,7 @@ pytestmark = [
 ]
 
 START = README.parent / "anchor/manual/start.md"
+TIME = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d{3})?[+-]\d\d:\d\d")
 
 
 def commands(heading: str) -> list[str]:
@@ -103,9 +104,8 @@ def check_usage(shell: list[str], voters_up: int) -> None:
     """Run the commands that must work both before and after the failover."""
     expected = ["OK", "myvalue", "OK", "hello", "greeting\nhello", "locked"]
     assert run_all(shell, "Read and write keys") == expected
-    _, log, diff = run_all(shell, "See who changed what")
-    assert log.endswith("put     greeting  # Closing time")
-    assert "added greeting\n+goodbye" in diff
+    (diff,) = run_all(shell, "See what has changed")
+    assert "added greeting\n+hello" in diff
     _, file, variable = run_all(shell, "Deliver configuration to a program")
     assert yaml.safe_load(file) == {"db": {"host": "db1"}}
     assert variable == "db1"
@@ -125,7 +125,11 @@ def check_usage(shell: list[str], voters_up: int) -> None:
 
 
 def check_transcripts(shell: list[str], page: Path) -> None:
-    """Run the commands of a page that shows their output, and compare that."""
+    """Run the commands of a page that shows their output, and compare all but its times.
+
+    The README also shows the hints that go to standard error.
+    """
+    stderr = subprocess.STDOUT if page == README else None
     blocks = re.findall(r"^```console\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
     assert blocks
     assignments = ""
@@ -134,8 +138,11 @@ def check_transcripts(shell: list[str], page: Path) -> None:
             assignments += f"{line}; "
             continue
         command, assignments = [*shell, assignments + line], ""
-        result = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert (result.returncode, result.stdout.strip()) == (0, expected.strip()), line
+        result = subprocess.run(
+            command, stdout=subprocess.PIPE, stderr=stderr, text=True, check=False
+        )
+        printed, shown = (TIME.sub("TIME", each).strip() for each in (result.stdout, expected))
+        assert (result.returncode, printed) == (0, shown), line
 
 
 def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[str]) -> None:
@@ -158,18 +165,6 @@ def test_every_command_works_before_and_after_the_leader_is_killed(shell: list[s
     assert value == "live"
     assert re.search(r"^node[12] +leader ", members, re.MULTILINE), members
     check_usage(shell, voters_up=2)
-
-
-def test_nodes_started_one_by_one_form_one_cluster(empty_shell: list[str], tmp_path: Path) -> None:
-    with ExitStack() as stack:
-        for port, line in enumerate(commands("Starting the nodes one by one"), start=8001):
-            stack.enter_context(running(empty_shell, line, tmp_path / f"{port}.log"))
-            ready = f"./anchor.pyz ready --wait 1m --endpoints localhost:{port}"
-            subprocess.run([*empty_shell, ready], check=True)
-        members = subprocess.check_output([*empty_shell, "./anchor.pyz members"], text=True)
-        roles = re.findall(r"^n\d +(\w+)", members, re.MULTILINE)
-        assert sorted(roles) == ["follower", "follower", "leader"], members
-        check_transcripts(empty_shell, README)
 
 
 def test_the_commands_of_the_page_on_delivery_work(shell: list[str]) -> None:

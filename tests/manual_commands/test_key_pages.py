@@ -21,8 +21,12 @@ def values(client, prefix):
 
 
 def test_readme(page, shell):
-    prefixes = "hello", "mykey", "greeting", "nightly/", "web/"
+    prefixes = "hello", "mykey", "greeting", "nightly/", "web/", "db/"
     shell.log_in_with("ann", *prefixes, "services/web/", "instance-states/services/web/")
+    assert (page.run("pool 50"), page.run("pool 0")) == ("OK", "OK")
+    mistake = re.search(r"^(\d+) .* ann +put +db/pool  # Tune", page.run("log db/"), re.MULTILINE)
+    assert "Changed 1 key" in page.run("undo 3", {"undo 3": f"undo {mistake[1]}"})
+    assert page.run("get db/pool") == "50"
     page.replay("Quick start")
     assert page.run("-d myvalue") == "OK"
     assert page.run("kv/mykey") == "myvalue"
@@ -30,9 +34,8 @@ def test_readme(page, shell):
     assert page.run("get greeting") == "hello"
     assert page.run("etcdctl") == "greeting\nhello"
     assert page.run("lock nightly") == "locked"
-    page.run("put greeting goodbye")
-    assert re.search(r"ann +put +greeting  # Closing time$", page.run("log --since"))
-    assert re.findall(r"added (\w+)", page.run("diff --from")) == ["greeting", "hello", "mykey"]
+    added = re.findall(r"added (\S+)", page.run("diff --from"))
+    assert added == ["db/pool", "greeting", "hello", "mykey"]
     page.run("put web/")
     assert yaml.safe_load(page.run("sync web/")) == {"db": {"host": "db1"}}
     assert page.run("exec web/") == "db1"
@@ -45,7 +48,6 @@ def test_readme(page, shell):
         terminal.shows("3 of 3 voters up")
         terminal.type("q")
         assert terminal.end() == 0
-    page.omit("Run it on three hosts")  # tests/packaging/test_rolling_upgrade.py runs it
 
 
 def test_start(page, shell, past, admin):

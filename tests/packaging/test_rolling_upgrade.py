@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.packaging.reader import COMMAND, Reader, starts
+from tests.packaging.reader import Reader, starts
 from tests.packaging.ssh_hosts import HOME, Site
 from tests.packaging.systemd_machine import why_unavailable
 from tests.support.packaging.built_file import PYTHON, ROOT, build, shared_directory, unpack_once
@@ -25,6 +25,15 @@ HOSTS = "host1 host2 host3"
 INSTALL = "sudo /usr/local/bin/anchor.pyz install"
 UNIT = "/etc/systemd/system/anchor.service"
 SETTINGS = "/etc/anchor/anchor.toml"
+CREATE = "./anchor.pyz secure new ./secure --node node1=host1 --node node2=host2 --node node3=host3"
+INSTALL_ALL = r"""for n in 1 2 3; do
+  scp -r anchor.pyz secure/node$n host$n:
+  ssh host$n sudo ./anchor.pyz install --id node$n --secure node$n \
+    --host 0.0.0.0 --advertise host$n \
+    --bootstrap-expect 3 --peers host1:7001,host2:7001,host3:7001 &&
+    ssh host$n rm -r anchor.pyz node$n
+done"""
+WAIT = "./anchor.pyz ready --wait 1m --endpoints host1:8001"
 
 
 @pytest.fixture(scope="module")
@@ -53,11 +62,6 @@ def site(tmp_path, tmp_path_factory, pyz, pyz_cache, released_pyz):
             host.fill_cache(pyz_cache, "/root/.cache/anchor")
             host.fill_cache(pyz_cache, "/var/cache/anchor")
         yield started
-
-
-def readme_commands():
-    section = (ROOT / "README.md").read_text().partition("## Run it on three hosts")[2]
-    return COMMAND.findall(section.partition("```sh\n")[2].partition("```")[0])
 
 
 def prepare(reader):
@@ -99,9 +103,8 @@ def refusal(site, reader, command):
 
 def test_a_plain_cluster_keeps_its_consent_and_can_then_be_secured(site):
     reader = Reader(site)
-    create, install, _ = readme_commands()
-    reader.run(create.replace("./anchor.pyz", "XDG_CONFIG_HOME=$PWD/elsewhere ./anchor.pyz"))
-    reader.run(install.replace("--secure node$n", "--insecure"))
+    reader.run(CREATE.replace("./anchor.pyz", "XDG_CONFIG_HOME=$PWD/elsewhere ./anchor.pyz"))
+    reader.run(INSTALL_ALL.replace("--secure node$n", "--insecure"))
     prepare(reader)
     python = "/opt/system-python/bin/python3.14"
     reader.run_on(1, f"sudo sed -i 's|^ExecStart=|&{python} |' {UNIT}")
@@ -130,7 +133,7 @@ def test_a_plain_cluster_keeps_its_consent_and_can_then_be_secured(site):
 
 def test_a_secure_cluster_needs_no_flag_and_stays_secure(site):
     reader = Reader(site)
-    assert [reader.run(command) for command in readme_commands()][-1] == "OK\n"
+    assert [reader.run(command) for command in (CREATE, INSTALL_ALL, WAIT)][-1] == "OK\n"
     prepare(reader)
 
     reader.run_on(3, f"echo 'history = 604800' | sudo tee -a {SETTINGS}")
