@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 COORDINATION_SWITCH = switch(
     "include-coordination",
-    "also change the records of instances, schedules and rollouts, and with import lock keys",
+    "also write anchor's own records of services, jobs and rollouts, and for import also locks",
 )
 
 _MAX_NAMED_KEYS = 5

@@ -146,12 +146,9 @@ def overview(program: str, names_by_task: Mapping[str, Iterable[str]]) -> str:
 
 def _page_rows() -> dict[str, str]:
     """Return the names of the pages for each task, and then the topics of the reference."""
-    pages = manual.pages()
-    rows = {
-        task: ", ".join(name for name in names if name in pages)
-        for task, names in manual.PAGES_BY_TASK.items()
-    }
-    topics = [name.removeprefix("reference-") for name in pages if name.startswith("reference-")]
+    rows = {task: ", ".join(names) for task, names in manual.PAGES_BY_TASK.items()}
+    references = (name for name in manual.pages() if name.startswith("reference-"))
+    topics = (name.removeprefix("reference-") for name in references)
     return rows | {"reference-TOPIC": ", ".join(topics)}
 
 

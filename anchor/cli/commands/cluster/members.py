@@ -217,8 +217,8 @@ SUBCOMMANDS = {
     ),
     "leader transfer": Subcommand(
         transfer, (0, 1),
-        "Without ID, picks the voter with the most up-to-date log. Returns once that node is the "
-        "leader.",
+        "Without ID, prefers a voter that is not short of disk space, then one that has all "
+        "committed entries, and then the nearest. Returns once that node is the leader.",
         examples=("anchor.pyz leader transfer node2",), page="membership",
         check=_check_member,
     ),

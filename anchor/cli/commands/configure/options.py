@@ -56,8 +56,8 @@ KEEP_CASE_SWITCH = switch(
 )
 DEBOUNCE_OPTION = Option(
     "debounce", "TIME", value_types.milliseconds(0, 3_600_000, default_unit_ms=1000), OWN,
-    "deliver changes once none has followed for this time, or after 20 times this time "
-    "(default 100ms)",
+    "wait until the keys have not changed for this long before delivering them (default 100ms); "
+    "if they keep changing, wait at most 20 times as long",
 )  # fmt: skip
 ROLLOUT_OPTIONS = (
     Option("rollout", "NAME", str, OWN,

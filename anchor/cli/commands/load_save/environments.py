@@ -291,8 +291,8 @@ SUBCOMMANDS = {
         copy, (2, sys.maxsize),
         "SOURCE and TARGET are prefixes. Each NAME is a key below SOURCE, or a subdirectory if it "
         "ends with /. Without names, all keys are copied, but --yes then overwrites none without "
-        "--all. It shows the plan and asks first, writes "
-        "only the keys that differ. The NAME of a key that only TARGET has deletes that key, which "
+        "--all. It shows the plan, asks for confirmation, and then writes "
+        "the keys that differ. The NAME of a key that only TARGET has deletes that key, which "
         "with --yes needs --allow-delete. If a name would newly be both a value and a directory, "
         "or differ from another only in case, nothing is written and the exit code is 4. "
         "Up to 128 keys and 3 MiB are one "
