@@ -170,7 +170,9 @@ def _explain(error: Exception, issuer: Issuer, unverified: dict[str, Any]) -> st
         case jwt.ImmatureSignatureError():
             return "is not valid yet; compare the clocks of the issuer and this node"
         case jwt.MissingRequiredClaimError():
-            return f"lacks the claim {error.claim}"
+            is_chosen = error.claim == issuer.name_claim != "sub"  # sub is required in any case
+            advice = "; have the issuer add it, or change --name-claim" if is_chosen else ""
+            return f"lacks the claim {error.claim}{advice}"
     return str(error) if isinstance(error, _ClaimError) else f"is malformed: {_shown(error)}"
 
 

@@ -6,8 +6,18 @@ usage() {
   echo >&2 "usage: restore.sh NAMESPACE STATEFULSET [BACKUP [OPTION...]]
 
 BACKUP is /backups/FILE, /backups or s3://BUCKET/PREFIX, and without it the backup
-files are listed. These options are passed to 'anchor snapshot restore':
-  --to=POINT  --users=old  --cluster-id=ID  --identity=FILE  --skip-hash-check"
+files are listed. With both backup.schedule and backupLocation.volume, the CronJob's
+backups are below /backups, and those of the nodes below /archive.
+
+These options are passed to 'anchor snapshot restore':
+  --to=POINT  --users=old  --cluster-id=ID  --identity=FILE  --skip-hash-check
+
+Give POINT as a revision or a time. An age such as 1h would mean different points
+in the trial and in the real restore.
+
+For encrypted backups, store the private key as follows, pass
+--identity=/identity/backup.key, and delete the Secret afterwards:
+  kubectl create secret generic STATEFULSET-identity --from-file=backup.key"
   exit 2
 }
 

@@ -6,6 +6,8 @@
 replicas: 3
 
 # A tiebreaker that stores no data. With it, two members tolerate one failure and four tolerate two.
+# In `--set`, write `\,` between several hosts. No pod can start while `volume` is unavailable, so
+# prefer a location. To move a witness, upgrade with the new values, and run `witness set LOCATION`.
 witness:
   location: ""               # s3://BUCKET/KEY, or https://HOST:PORT/KEY in another anchor cluster
   secret: ""                 # a Secret with the AWS_* variables for S3, or with the other cluster's `token`
@@ -54,11 +56,13 @@ volume:
   storageClass: ""           # the cluster's default
   accessModes: [ReadWriteOnce]
 
+# If a ResourceQuota demands a CPU limit, set a generous one.
 resources:
   requests: {cpu: 250m, memory: 256Mi}
   limits: {memory: 2Gi}      # no CPU limit: a throttled leader loses its leadership
 
-# For each container of a job. A restore uses `resources` instead.
+# For each container of a job. A restore uses `resources` instead. In a ResourceQuota, leave enough
+# for the jobs, and for one more member during the trial of a restore.
 jobResources:
   requests: {cpu: 100m, memory: 128Mi}
   limits: {cpu: 1, memory: 1Gi}
@@ -68,6 +72,12 @@ spread: {hosts: ScheduleAnyway, zones: ScheduleAnyway}
 
 # These apply to all pods, including those of jobs. Set a field to null to remove its default. On a
 # platform that assigns user IDs, such as OpenShift, do so for runAsUser, runAsGroup and fsGroup.
+#
+# A service mesh's classic sidecar keeps a job from finishing, so every upgrade fails. Use native
+# sidecars, or exclude pods with the label `app.kubernetes.io/component: job` from the injection.
+#
+# A required podAntiAffinity that selects a job's pod can leave no host for the job. Add
+# `app.kubernetes.io/component: member` to the rule's selector, in an upgrade with `--no-hooks`.
 podLabels: {}
 podAnnotations: {}
 podSecurityContext:
@@ -87,7 +97,9 @@ affinity: {}                 # podAntiAffinity applies only to the members
 priorityClassName: ""
 
 # Other pod spec fields, such as {serviceAccountName: NAME}, except containers and volumes. The fields
-# of pod.securityContext override those of podSecurityContext.
+# of pod.securityContext override those of podSecurityContext. A job uses the service account before
+# the rest of an upgrade or of Argo CD's first sync, so create the account separately, or as a Helm
+# hook with a negative weight.
 pod: {}
 
 # Only members can reach the peer port. `clients` restricts the client port; [] allows every source.

@@ -54,6 +54,16 @@ def paste(kubernetes: Kubernetes, commands: str) -> str:
     return run("sh", "-c", commands, environment=kubernetes.environment)
 
 
+def run_as_admin(kubernetes: Kubernetes, subcommand: str) -> str:
+    """Run the manual's ``kubectl exec``. It needs a real kubelet, so record and replay it."""
+    record = 'kubectl() { case $1 in exec) echo "$@" "$(cat)";; *) command kubectl "$@";; esac; }'
+    commands = runbook("secure-exec").replace("members", subcommand)
+    _, flag, pod, _, *command, token = paste(kubernetes, f"{record}\n{commands}").split()
+    assert flag == "-i"
+    pipe = f"import subprocess; subprocess.run({command}, input={token.encode()!r}, check=True)"
+    return kubernetes.execute(pod, "python3", "-c", pipe).strip()
+
+
 def uids(kubernetes: Kubernetes, *query: str) -> set[str]:
     """Return the UIDs of some objects, which change if they are recreated."""
     return {each["metadata"]["uid"] for each in kubernetes.get(*query)["items"]}

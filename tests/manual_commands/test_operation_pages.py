@@ -31,7 +31,7 @@ def test_security(page, shell, past):
     shell.variables["ANCHOR_ENDPOINTS"] = ",".join(each.url for each in past.nodes)
     assert "node1" in page.run("--token-file", {"admin.token": "secure/admin.token"})
 
-    (old_id,) = re.findall(r"^(\S+) +billing", page.run("token list"), re.MULTILINE)
+    (old_id,) = re.findall(r"^(\S+) +billing", shell.run("./anchor.pyz token list"), re.MULTILINE)
     page.run("billing.new")
     page.run("token revoke", {"OLD_ID": old_id})
     token = shell.read("billing.token").strip()
@@ -39,25 +39,29 @@ def test_security(page, shell, past):
     page.run("--write app/invoices/")
     page.run("user revoke")
     assert re.findall(r"app/[\w/]*", page.run("user show")) == ["app/", "app/invoices/"]
-    scrape = {"Authorization": f"Bearer {page.run('token new monitoring')}"}
-    assert b'service="mail"' in node.request("GET", "/metrics", headers=scrape)[2]
-    assert "grafana" in page.run("members && ./anchor.pyz user list")
-    assert "grafana" in page.run("token list")
+    page.run("--label migration")
+    assert "migration" in page.run("members && ./anchor.pyz user list")
     page.run("user remove billing")
     assert request_as(node, token, "GET", "/kv/app/x") == 401
     page.run("> billing.token")
     assert "app/x" in page.run("ls app/")
+
+    settings = re.search(r"```toml\n(.*?)```", page.text, re.DOTALL)[1]
+    shell.write("staging.toml", re.sub(r"host(\d):8001", r"localhost:800\1", settings))
+    shell.write("staging/ca.crt", shell.read("ca.crt"))
+    shell.write("staging/alice.token", shell.read("billing.token"))
+    shell.run("./anchor.pyz put app/billing/by file --config staging.toml")
+    assert "billing" in shell.run("./anchor.pyz log app/billing/by").split()
 
     login = json.loads(page.run("auth/authenticate", {"pw": PASSWORD}))["token"]
     token = page.run("plain_login_", {"plain_login_…": f"{login} env -u ANCHOR_TOKEN_FILE"})
     assert request_as(node, token, "GET", "/kv/app/x") == 200
 
     past.nodes.pop().kill()
-    page.run("member remove")
-    page.run("secure add")
-    usual_flags = f"--backup-to {past.archive} --backup-continuous"
-    start = page.take("--id node4", {"--host 0.0.0.0 --advertise host4": "--host 10.0.0.4"})
-    with shell.running(f"{start} {usual_flags}"):
+    shell.run("./anchor.pyz member remove node3")
+    shell.run("./anchor.pyz secure add secure --node node4=10.0.0.4")
+    start = "./anchor.pyz --id node4 --host 10.0.0.4 --peers 127.0.0.1:7001 --secure secure/node4"
+    with shell.running(f"{start} --backup-to {past.archive} --backup-continuous"):
         shell.run("./anchor.pyz ready --wait 2m --endpoints 10.0.0.4:8001")
         assert members(shell) == ["node1", "node2", "node4"]
         etcdctl = f"etcdctl --endpoints 10.0.0.4:8001 --user app:{PASSWORD}"
@@ -65,8 +69,14 @@ def test_security(page, shell, past):
         assert request_as(node, login, "GET", "/kv/app/x") == 200
         # ANCHOR_ENDPOINTS still names the removed node.
         assert findings(shell.run("./anchor.pyz doctor")) == {"connection"}
+
+    shell.run(f"{page.take('ETCDCTL_USER')} --interactive=false <<< changed")
+    as_root = "etcdctl --endpoints 127.0.0.1:8001 --user root:changed"
+    assert shell.run(f"{as_root} get app/x") == "app/x\nfrom-etcd"
+    assert request_as(node, login, "GET", "/kv/app/x") == 401
+
     page.omit(  # tests/cluster/security runs them
-        "Recovering a lost root password", "Replacing a lost certificate", "Rotating the CA"
+        "Recovering a lost root password", "Client certificates", "Rotating the CA"
     )
     page.omit("Renewing certificates")  # tests/packaging/test_production.py runs it
     page.omit(  # what is left of these sections sets up a new cluster
@@ -77,7 +87,7 @@ def test_security(page, shell, past):
 
 
 def test_backups(page, shell, past, admin):
-    page.omit("Restoring a backup")  # tests/packaging/test_production.py runs it
+    page.omit("Restoring a backup", "Encrypting backups")  # see tests/packaging/test_production.py
     page.run("snapshot save")
     assert re.search(rf"KEYS +{len(admin.keys().entries)}\n", page.run("info all.backup"))
     assert "All of it was verified." in page.run("info /mnt/nas/backups")

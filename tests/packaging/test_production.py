@@ -192,6 +192,31 @@ def check_restore_on_an_added_host(site: Site, reader: Reader) -> None:
     assert reader.run("./anchor.pyz get app/late") == "written-without-host3"
 
 
+def check_auditing(reader: Reader) -> None:
+    switch, read = commands_of("auditing", "Collecting audit records")
+    reader.run_on(2, switch)
+    reader.run("./anchor.pyz ready --wait 2m")
+    reader.run("./anchor.pyz user grant audited --read app/ --endpoints host2:8001")
+    eventually("it is recorded", lambda: "audited" in reader.run_on(2, read))
+    assert json.loads(reader.run_on(2, read).splitlines()[-1])["user"] == "admin"
+
+
+def check_encryption(site: Site, reader: Reader) -> None:
+    (schedule,) = commands_of("backups", "Scheduling backups")
+    assert "nothing to do" in reader.run_on(1, schedule)
+    create, install = commands_of("backups", "Encrypting backups")
+    install = install.replace("age1...", reader.run(create).strip())
+    for number in site.hosts:
+        reader.run_on(number, install)
+        reader.run("./anchor.pyz ready --wait 2m")
+    encrypted = "sudo find /mnt/nas/backups -name '*.backup.age'"
+    backup = eventually("a backup is encrypted", lambda: reader.run_on(1, encrypted), 120).split()[
+        0
+    ]
+    reader.run(f"ssh host1 sudo cat {backup} > encrypted.backup")
+    assert "KEYS" in reader.run("./anchor.pyz snapshot info encrypted.backup --identity backup.key")
+
+
 def check_removal(reader: Reader) -> None:
     """That host's cache is a mount point."""
     reader.run("./anchor.pyz member remove node3")
@@ -217,4 +242,6 @@ def test_the_page_leads_to_production_and_through_an_upgrade_a_loss_and_a_restor
     assert reader.unread == []
     check_recovery(site, reader)
     check_restore_on_an_added_host(site, reader)
+    check_auditing(reader)
+    check_encryption(site, reader)
     check_removal(reader)

@@ -238,6 +238,14 @@ def test_only_the_issuers_groups_claim_counts_also_for_a_token_that_is_in_use(ac
     assert "has no groups in the claim 'roles'" in rejection(access, token)
 
 
+def test_a_missing_name_claim_comes_with_advice_unless_every_token_needs_it(access):
+    by_email = trusting(CORP.record(name_claim="email"))
+    advice = "lacks the claim email; have the issuer add it, or change --name-claim"
+    assert advice in rejection(by_email, CORP.token())
+    assert "--name-claim" not in rejection(by_email, CORP.token(email="a@example.com", exp=None))
+    assert "--name-claim" not in rejection(access, CORP.token(sub=None))
+
+
 def test_a_number_as_the_name_is_not_reported_as_too_long():
     access = trusting(CORP.record(name_claim="uid"))
     assert "has no string in the claim uid" in rejection(access, CORP.token(uid=7))

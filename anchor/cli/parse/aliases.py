@@ -38,7 +38,7 @@ COMMAND_HINTS = {
     "role": _USERS,
     "acl": _USERS,
     "user add": _USERS,
-    "user passwd": "users authenticate with tokens; use 'token new NAME'",
+    "user passwd": "use 'token new NAME' for a token, or etcdctl for a password (see 'help users')",
     "user grant-role": "use 'user grant NAME --read PREFIX --write PREFIX'",
     "user revoke-role": "use 'user revoke NAME --read PREFIX --write PREFIX'",
     "auth": "use --secure, or etcdctl auth enable (see 'help users')",

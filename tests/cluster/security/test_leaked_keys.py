@@ -148,7 +148,7 @@ def test_a_rotation_of_the_ca_excludes_a_stolen_host_and_nobody_else(tmp_path):
 
 
 def test_a_lost_certificate_stays_revoked_while_its_successors_work(tmp_path):
-    (replace,) = shell_blocks("users", "Replacing a lost certificate")
+    (replace,) = shell_blocks("users", "Client certificates")
     hosts = create_pki(tmp_path / "hosts", "node1", users=("reports",))
     with running_secure_cluster(hosts, 1) as cluster:
         admin, (node,) = Administrator(tmp_path, cluster), cluster.nodes

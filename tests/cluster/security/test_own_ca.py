@@ -25,7 +25,7 @@ from tests.support.cluster.manual_setup import (
     shell_environment,
     with_ports_of,
 )
-from tests.support.cluster.processes import RESPONSE_SECONDS, Cluster
+from tests.support.cluster.processes import RESPONSE_SECONDS, ROOT, Cluster
 from tests.support.etcd.servers import program
 from tests.support.security.ordinary import BOTH, CLIENT, Issued
 from tests.support.waiting import eventually
@@ -101,24 +101,21 @@ class Billing:
                 return
 
 
-@pytest.mark.skipif(not all(map(shutil.which, ("openssl", "curl"))), reason="needs openssl, curl")
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
 def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_path):
-    create, start, use = shell_blocks("reference-security", "Creating certificates with openssl")
-    trust_both, reissue, remove_old = shell_blocks(
-        "reference-security", "Rotating a CA with openssl"
-    )
-    functions = create[: create.rindex("\n}\n") + 3]
+    create, start = shell_blocks("reference-security", "Creating certificates with openssl")
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    script = "sh examples/openssl_certificates.sh"
     cluster = Cluster(tmp_path / "data", 3)
     (tmp_path / "data").mkdir()
     environ = shell_environment(tmp_path, cluster) | {"ANCHOR_ELECTION_TIMEOUT": "3s"}
     old_ca, new_ca = tmp_path / "ca1/ca.crt", tmp_path / "ca2/ca.crt"
     old_user, new_user = tmp_path / "ca1/billing.crt", tmp_path / "ca2/billing.crt"
 
-    def run(script):
-        command = ["sh", "-ec", with_ports_of(cluster, script)]
+    def run(lines):
+        command = ["sh", "-ec", lines]
         done = subprocess.run(command, cwd=tmp_path, env=environ, capture_output=True, check=False)
         assert done.returncode == 0, done.stderr
-        return done.stdout
 
     def start_node(node):
         line = with_ports_of(cluster, start.replace("$N", node.node_id[-1]))
@@ -138,19 +135,20 @@ def test_the_openssl_recipe_works_and_its_ca_is_rotated_without_downtime(tmp_pat
         run(create)
         for node in cluster.nodes:
             start_node(node)
-        assert run(use).endswith(b"\nOK")
         wait_until_healthy(cluster, tmp_path)
+        credentials = "--ca trusted.crt --token-file admin/admin.token"
+        run(f"./anchor.pyz user grant billing --write app/ {credentials}")
         with Billing(tmp_path, cluster) as billing:
             billing.wait_for_writes()
-            run(functions + trust_both)
+            run(f"{script} trust-both")
             wait_until_loaded(1, old_ca, old_user)
             billing.wait_for_writes()
-            run(functions + reissue)
+            run(f"{script} reissue")
             wait_until_loaded(2, new_ca, new_user)
             billing.wait_for_writes()
             billing.certificate = new_user
             billing.wait_for_writes()
-            run(remove_old)
+            run(f"{script} trust-new")
             wait_until_loaded(3, new_ca, old_user, is_accepted=False)
             billing.wait_for_writes()
         assert "rejected the client certificate of" in cluster.nodes[1].log_path.read_text()

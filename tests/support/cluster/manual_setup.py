@@ -27,7 +27,7 @@ def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
     environ = shell_environment(directory, cluster)
     try:
         create_certificates, start_all = setup
-        assert start_all == "./anchor.pyz --cluster 3 --secure ./secure"
+        assert start_all == "./anchor.pyz --cluster 3 --secure ./secure --dir ./data-tls"
         subprocess.run(["sh", "-c", create_certificates], cwd=directory, env=environ, check=True)
         for number, node in enumerate(cluster.nodes, 1):
             name = node.node_id

@@ -322,11 +322,13 @@ def _directory_operand(operands: Sequence[str], action: str, problems: list[str]
 
 _FILES_HELP = """\
 DIR gets one subdirectory per node. Copy it to the node's machine and start the
-node with --secure SUBDIRECTORY. Certificates are also valid for localhost. For
-a node that exists, add keeps the certificate's names and adds the new ones.
-Nodes reload changed files; an installed node gets them from install --secure.
+node with --secure SUBDIRECTORY. Certificates are also valid for localhost.
 Clients need ca.crt. admin.token is the administrator's token. ca.key signs new
 certificates: do not store it on any node."""
+
+_RELOAD_HELP = """\
+Copy each changed subdirectory to its node, which loads it without a restart.
+An installed node gets the files from install --secure."""
 
 _HELP = {
     "new": Help(
@@ -350,7 +352,11 @@ _HELP = {
             "anchor.pyz secure add ./secure --node node1=anchor.example.com",
         ),
         page="security",
-        details=_FILES_HELP,
+        details=(
+            "Creates a subdirectory of DIR for each new node or user. The certificate of an "
+            "existing node keeps its names and gets the new ones. To remove a name, delete the "
+            f"node's subdirectory first, and list the names to keep.\n\n{_RELOAD_HELP}"
+        ),
         flags=SECURE_OPTIONS,
     ),
     "renew": Help(
@@ -358,7 +364,10 @@ _HELP = {
         "reissue all certificates for another 825 days",
         examples=("anchor.pyz secure renew ./secure",),
         page="security",
-        details=_FILES_HELP,
+        details=(
+            "Renews the certificates of all nodes and users in DIR, with the same names. The CA "
+            f"stays the same, so clients keep their ca.crt.\n\n{_RELOAD_HELP}"
+        ),
     ),
     "rotate": Help(
         "secure rotate DIR",
