@@ -260,4 +260,4 @@ def test_the_forms_name_their_fields_and_what_is_lost(tabs, node):
     press(page, "New token")
     page.get_by_label("Expires after").fill("3x")
     press(page, "Create token")
-    expect(page.get_by_role("alert")).to_contain_text("“Expires after” is not a duration")
+    expect(page.get_by_role("alert")).to_contain_text("token's TTL is not a duration")

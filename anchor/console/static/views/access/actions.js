@@ -101,12 +101,7 @@ export class Actions {
       json = { label: label.value.trim() || undefined, ttl: parseLifetime(ttl.value) };
       known = (await unlessCancelled(getJson(userPath(name)))).tokens.map(({ id }) => id);
     };
-    const write = async () => {
-      created = await post(userPath(name, "/tokens"), json).catch((error) => {
-        error.message = error.message.replace('"ttl"', "“Expires after”");
-        throw error;
-      });
-    };
+    const write = async () => (created = await post(userPath(name, "/tokens"), json));
     const wasMade = async () => {
       created = (await findUser(name))?.tokens.find(({ id }) => !known.includes(id));
       return Boolean(created);
