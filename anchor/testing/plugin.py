@@ -39,7 +39,20 @@ _SHELL = {name: os.environ.get(name) for name in (_ENDPOINTS, *_DISTURBING)}
 
 @pytest.fixture(scope="session")
 def anchor_endpoints(pytestconfig: pytest.Config) -> Iterator[str]:
-    """The URL of ``anchor_node`` for the whole session. It is also set as ``ANCHOR_ENDPOINTS``."""
+    """The URL of ``anchor_node`` for the whole session. It is also set as ``ANCHOR_ENDPOINTS``.
+
+    Use it for a client that outlives a test. A shared ``client.config`` is brought up to date
+    before each test. With asyncio, use one event loop for the whole session, and begin each test
+    with ``await config.wait_for()``.
+
+    - If ``validate`` rejects an empty prefix, write initial values in a session fixture before you
+      open the configuration. Each test must then write all keys that ``validate`` requires.
+    - A client that you have created stays connected after a test, and only loses its locks. Close
+      it if it must not write, register or lock during later tests.
+    - If a test closes a node, changes the members, or leaves a user or a witness behind, the nodes
+      are replaced. Open a shared watch or asyncio configuration again after that.
+    - A configuration with ``report`` also reports to the emptied node.
+    """
     _protect_shell(pytestconfig)
     with _failing_briefly():
         url = _reused(pytestconfig, 1).share().nodes[0].url
@@ -52,7 +65,15 @@ def anchor_endpoints(pytestconfig: pytest.Config) -> Iterator[str]:
 
 @pytest.fixture
 def anchor_node(request: pytest.FixtureRequest) -> Iterator[Node]:
-    """A real anchor node that is empty for each test."""
+    """A real anchor node that is empty for each test.
+
+    It keeps running from test to test, as do the nodes of ``anchor_cluster``. Keys, leases, alarms,
+    users and a witness do not outlast their test, but these things do:
+
+    - The revision keeps growing, so do not expect a particular number.
+    - An ``Idempotency-Key`` stays known for ten minutes, so use another in each test.
+    - An etcd role stays if its test has added no user, so that test must delete the role.
+    """
     with _lend(request, 1) as cluster:
         yield cluster.nodes[0]
 

@@ -1,4 +1,4 @@
-"""The pages on delivery, discovery, locks and Python."""
+"""The pages on delivery, rollouts, discovery, locks, jobs and Python."""
 
 import json
 import re
@@ -8,6 +8,7 @@ import yaml
 
 from tests.support.agent.discovery_page import file_text
 from tests.support.agent.discovery_programs import SERVER
+from tests.support.docs.pages import ROOT
 from tests.support.programs.proxies import NGINX, haproxy_program, nginx_program
 from tests.support.waiting import eventually
 
@@ -174,7 +175,9 @@ asyncio.run(main())
 def test_locks(page, shell, admin):
     shell.log_in("jobs")
     shell.script("backup.sh", 'echo "${1:-$ANCHOR_LOCK_TOKEN}"')
-    assert admin.keys().revision < int(page.run("lock nightly")) < int(page.run("set -e"))
+    with_curl = (ROOT / "examples/lock.sh").read_text().replace("url=http:", "url=https:")
+    assert admin.keys().revision < int(page.run("lock nightly")) < int(shell.run(with_curl))
+    shell.run(page.program('with client.lock("nightly")'))
     shell.script("scheduler", "echo leading; exec sleep 600")
     with page.running("elect scheduler") as output:
         wait_for("leading", output)
@@ -217,6 +220,7 @@ def test_python(page, shell, admin):
     )
     shell.log_in_with("app", "greet", "old/", "maintenance", "owner")
     admin.put("old/1", "")
+    shell.write("app.token", shell.read("secure/app.token"))
     shell.run(page.program("put_if"))
     assert [each.type for each in admin.log("greeting", since="1h")] == ["put", "put", "delete"]
     assert admin.get("old/1") is None

@@ -18,7 +18,8 @@ def test_environments(page, shell, admin):
     admin.put("prod/shop-local/db/host", "live-db")
     assert page.run("pyz exec", {" --": " --identity my.key --"}) == "live-db"
     assert f"```text\n{page.run('pyz diff')}\n```" in page.text
-    assert page.run("--exit-code", code=8).split() == ["features/search", "legacy", "pool"]
+    names = shell.run("./anchor.pyz diff staging/shop/ prod/shop/ --name-only --exit-code", code=8)
+    assert names.split() == ["features/search", "legacy", "pool"]
 
     password = admin.get("prod/shop/db/password")
     assert "'10' -> '20'" in shell.confirm(page.take("pyz copy"))
@@ -31,7 +32,10 @@ def test_environments(page, shell, admin):
     values = [admin.get(f"prod/shop/{name}") for name in ("cache", "cache/host", "legacy")]
     assert values == [None, b"r1", None]
 
-    page.run("pyz export", {"staging:8001": "localhost:8001"})
-    planned = page.run("pyz import", {"prod:8001": "localhost:8002"})
+    for name, port in ("staging", 8001), ("prod", 8002):
+        settings = 'ca = "ca.crt"', f'token-file = "{shell.variables["ANCHOR_TOKEN_FILE"]}"'
+        shell.write(f"{name}.toml", "\n".join([f'endpoints = ["localhost:{port}"]', *settings]))
+    page.run("pyz export")
+    planned = page.run("pyz import")
     assert planned.endswith("Nothing to import.")
     assert "keeping 1 encrypted value (prod/shop/db/password)" in shell.errors

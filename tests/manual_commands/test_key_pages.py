@@ -98,6 +98,15 @@ def test_keys(page, shell, admin):
     shell.confirm(page.take("undo", {"41": revision}))
     assert values(admin, "app/") == {"flag": b"recent", "logo": b"\x00PNG\n", "x": b"from-etcd"}
 
+    admin.put("app/colour", "red\n")
+    rename = page.take("app/colour")
+    shell.run(rename)
+    assert (admin.get("app/colour"), admin.get("app/color")) == (None, b"red\n")
+    admin.put("app/colour", "blue")
+    shell.run(rename, code=4)
+    assert (admin.get("app/colour"), admin.get("app/color")) == (b"blue", b"red\n")
+    admin.delete_prefix("app/colo")
+
     page.run("--if-absent")
     swap = page.take("--if-revision", {"57": admin.entry("app/owner").mod_revision})
     assert shell.run(swap) == "OK"
@@ -232,7 +241,7 @@ def sops_directory():
 def test_secrets(page, shell, admin, sops_directory):
     shell.variables["PATH"] += f":{sops_directory}"
     shell.log_in_with("ann", "shop/", "billing/", "mail/")
-    shell.run("printf db1 > password")
+    shell.run("password=db1")
     page.run("keygen my.key")
     page.run("keygen shop.key")
     page.run("POOL=20")

@@ -110,9 +110,8 @@ def test_no_request_fails_while_an_instance_starts_and_stops(python, site, recip
 
 def set_up_shop(site):
     """Run the manual's commands that store the settings and create the token."""
-    (site.directory / "password").write_text("swordfish")
     (commands,) = re.findall(r"<!-- shop -->\n```sh\n(.*?)```", PAGE, re.DOTALL)
-    site.shell(commands)
+    site.shell(f"password=swordfish\n{commands}")
     site.admin.put("prod/shop/cleanup_seconds", "1")
 
 

@@ -263,7 +263,8 @@ SCHEMAS = {
             "mod_revisions?": array(
                 count(),
                 description="After a keepalive: the `mod_revision` of each attached key, in key "
-                "order. It is omitted for no keys, and for more than 128 keys or 64 KiB.",
+                "order. It can be a second old, and is omitted for no keys, and for more than 128 "
+                "keys or 64 KiB.",
             ),
         }
     ),

@@ -1,6 +1,6 @@
 """The probation keeps its three promises in generated stories, except for its listed limits.
 
-``agent/delivery/probation.py`` states the promises, and ``reference-delivery.md`` lists the limits.
+``agent/delivery/probation.py`` states the promises, and ``rollouts.md`` lists the limits.
 CI plays a seeded sample, and the extended tier plays all stories.
 """
 

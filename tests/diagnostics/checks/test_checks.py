@@ -164,7 +164,8 @@ def test_each_problem_is_found_and_has_a_valid_command(deployment):
 def test_every_check_is_tested_and_documented():
     manual = (ROOT / "anchor/manual/reference-monitoring.md").read_text()
     assert {check for check, *_ in PROBLEMS} == CHECKS.keys()
-    assert [name for name in CHECKS if f"| `{name}` |" not in manual] == []
+    section = manual.partition("## The checks of doctor")[2].partition("\n## ")[0]
+    assert [name for name in CHECKS if f"`{name}`" not in section] == []
 
 
 def test_every_check_is_also_seen_to_fail_on_a_real_cluster():

@@ -63,7 +63,7 @@ SUBCOMMANDS = {
         "Prints the keys and bytes of each sub-prefix, largest first, then the largest keys, and "
         "what the history, the Raft log and snapshots take on the node. It counts only the keys "
         "that you may read. The default --timeout is 60s.",
-        examples=("anchor.pyz du app/",), page="reference-monitoring",
+        examples=("anchor.pyz du app/",), page="monitoring",
         options=OPTIONS, check=_check_separator, is_read=True, has_prefix=True,
         timeout_ms=60_000,  # it takes a few seconds per million keys
     ),

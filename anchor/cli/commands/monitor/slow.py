@@ -52,7 +52,7 @@ SUBCOMMANDS = {
         "Lists the last requests of all members that took longer than the nodes' "
         "--slow-threshold, with the time split into queueing, replication, disk, apply and "
         "sending.",
-        examples=("anchor.pyz slow",), page="reference-monitoring",
+        examples=("anchor.pyz slow",), page="monitoring",
         options=OPTIONS,
     ),
 }  # fmt: skip

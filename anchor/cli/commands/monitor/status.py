@@ -254,7 +254,7 @@ SUBCOMMANDS = {
         status, (0, 0),
         "Prints one row per endpoint. Exits with 7 if an endpoint is unreachable, or with 5 if no "
         "endpoint knows a leader.",
-        examples=("anchor.pyz status",), page="reference-monitoring",
+        examples=("anchor.pyz status",), page="monitoring",
     ),
     "ready": Subcommand(
         ready, (0, 0),

@@ -93,7 +93,7 @@ SUBCOMMANDS = {
         "Ranks across all members, and lists the watchers that are behind. On a terminal it "
         "shows the last 10 seconds and refreshes until you press q; otherwise it prints the last "
         "minute. PREFIX narrows the keys, prefixes and watchers.",
-        examples=("anchor.pyz top",), page="reference-monitoring",
+        examples=("anchor.pyz top",), page="monitoring",
         options=OPTIONS, runs_long=always,
     ),
 }  # fmt: skip

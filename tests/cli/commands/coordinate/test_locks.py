@@ -80,11 +80,10 @@ def test_a_lock_of_etcdctl_is_listed(url):
 
 @pytest.fixture
 def start_recipe(url, tmp_path):
-    """Starts the manual's script. Its job prints the token, and then exits as its input says."""
+    """Starts the example script. Its job prints the token, and then exits as its input says."""
     if not shutil.which("curl"):
         pytest.skip("needs curl")
-    section = (ROOT / "anchor/manual/locks.md").read_text().partition("## Locking with curl")[2]
-    script = section.split("```")[1].removeprefix("sh").replace("http://localhost:8001", url)
+    script = (ROOT / "examples/lock.sh").read_text().replace("http://localhost:8001", url)
     job = tmp_path / "backup.sh"
     job.write_text('#!/bin/sh\necho "$1"\nread code\nexit "$code"\n')
     job.chmod(0o755)
