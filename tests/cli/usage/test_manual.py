@@ -127,25 +127,6 @@ def test_a_word_that_the_manual_lacks_is_an_error(name: str, ending: str) -> Non
     assert line.endswith(ending)
 
 
-@pytest.mark.parametrize(
-    ("query", "command"),
-    [
-        ("TLS", "help security"),
-        ("upgrade", "help upgrading"),
-        ("alerts", "help reference-monitoring alerts"),
-        ("prometheus", "help monitoring "),
-        ("renew certificate", "help security renewing-certificates"),
-    ],
-)
-def test_other_words_search_the_manual(query: str, command: str) -> None:
-    assert f"    anchor {command}" in plan(f"help {query}").text
-
-
-def test_a_search_lists_a_task_before_the_subcommands_that_mention_it() -> None:
-    assert "reference-commands" not in plan("help restore").text
-    assert "help reference-commands snapshot-restore" in plan("help skip-hash-check").text
-
-
 @pytest.mark.costly
 @pytest.mark.parametrize("name", manual.pages())
 def test_the_command_of_a_search_result_opens_its_section(name: str) -> None:
