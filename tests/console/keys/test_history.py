@@ -220,6 +220,22 @@ def test_a_future_revision_is_named_as_it_was_given(tabs, node):
     expect(page.get_by_text("Revision 999999 does not exist yet")).to_be_visible()
 
 
+def test_the_first_revision_is_shown_although_none_precedes_it(tabs, tmp_path):
+    with running_cluster(tmp_path, 1) as fresh:
+        put(fresh.nodes[0], "first")
+        page = tabs.open(fresh.nodes[0], "history?revision=1")
+        expect(page.locator(".history-detail")).to_contain_text("Nothing to show")
+
+
+def test_a_revision_draws_only_the_start_of_a_long_diff(tabs, node):
+    for word in ("old", "new"):
+        revision = put(node, "rewritten/file", "".join(f"{word} {n}\n" for n in range(300)))
+    page = tabs.open(node, f"history?revision={revision}")
+    expect(page.locator(".diff")).to_contain_text("Not shown yet: 200 changed lines")
+    press(page, "Undo…")
+    expect(page.get_by_role("dialog").locator("ins")).to_have_count(300)  # a preview shows all
+
+
 def test_expiring_keys_can_be_hidden(tabs, cluster):
     node = cluster.nodes[0]
     put(node, "hide/kept"), put(node, "hide/ttl", query="?ttl=1h")

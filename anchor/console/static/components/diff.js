@@ -7,7 +7,7 @@ import { plural } from "../lib/format.js";
 import { isSame } from "../lib/values.js";
 import { button } from "./controls.js";
 
-const FIRST_ROWS = 100; // of a value that is created or deleted
+const FIRST_ROWS = 100; // of a brief diff, and of a value that is created or deleted
 const MORE_ROWS = 1000;
 const CONTEXT_CHARACTERS = 100; // at either end of a long text that is unchanged
 const CHANGED_CHARACTERS = 1000; // the same for a line that is added or removed
@@ -19,7 +19,8 @@ const SECRETS = "Secrets cannot be compared, and plain text beside one is hidden
 
 /**
  * Return the differences between two values. Null stands for a key that does not exist.
- * The element has state, so keep it across redraws.
+ * The element has state, so keep it across redraws. With `options.isBrief`, it starts with
+ * fewer rows, which can hide an edit, so a preview must not use that.
  */
 export function diffView(oldBytes, newBytes, [oldLabel, newLabel] = ["Before", "After"], options) {
   if (oldBytes && newBytes && isSame(oldBytes, newBytes)) {
@@ -40,7 +41,7 @@ export function diffView(oldBytes, newBytes, [oldLabel, newLabel] = ["Before", "
     more.hidden = rest.hidden = start + count >= rows.length;
     rest.textContent = `Not shown yet: ${plural(length, "changed line")}`;
   };
-  show(oldBytes && newBytes ? MORE_ROWS : FIRST_ROWS);
+  show(oldBytes && newBytes && !options?.isBrief ? MORE_ROWS : FIRST_ROWS);
   const onclick = () =>
     element.replaceWith(diffView(oldBytes, newBytes, [oldLabel, newLabel], { mayIndent: false }));
   const element = h(".diff", { class: `diff-${format}` }, h("table", h("thead", head), body),

@@ -18,7 +18,7 @@ const PAGE_CHANGES = 20;
 /** Show what a revision did to the keys of a Filter in `container`. */
 export function showRevision(container, revision, filter, { user, navigate, onUndo, signal }) {
   const [header, changes, footer] = [h("header.history-heading"), h(".stack"), h("div")];
-  const range = { since: revision - 1, until: revision };
+  const range = { since: revision - 1 || null, until: revision }; // there is no revision 0
   const query = { ...filter.scope, ...range, readable: true, values: true, limit: PAGE_CHANGES };
   let first = null;
 
@@ -76,7 +76,8 @@ function changeView(change, context) {
     h("header", badge(label, tone),
       h("a.mono", { href: keyHref(key, encoding) }, spell(fromJson(key, encoding))),
       expiry && h("span.small.muted", expiry)),
-    diffView(valueOf(previous), valueOf(change)),
+    // Long diffs of a whole page of keys would block the browser for seconds.
+    diffView(valueOf(previous), valueOf(change), undefined, { isBrief: true }),
     restoreButtons(change, context));
 }
 
