@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from anchor.api.openapi import schemas as generated
-from tests.docs import schemas
+from tests.support.docs import schemas
 
 pytestmark = pytest.mark.system
 

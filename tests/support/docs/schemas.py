@@ -15,7 +15,7 @@ from pydantic.json_schema import GenerateJsonSchema
 from anchor.api.openapi.common import count, nullable, ref
 from anchor.documents import common, diagnostics, load, members, status, users
 
-PATH = Path(__file__).resolve().parents[2] / "anchor/api/openapi/schemas.py"
+PATH = Path(__file__).resolve().parents[3] / "anchor/api/openapi/schemas.py"
 # Other types are written out where they are used. To name one later renames its generated classes.
 NAMED = (
     *(common.Encoding, common.MissingMember),
