@@ -193,8 +193,7 @@ def test_the_recipe_for_sops_leaves_nothing_in_clear(shell, client, ann, tmp_pat
 
 
 def test_the_recipe_for_a_file_adds_no_line_if_encrypt_fails(shell, ann, tmp_path):
-    (tmp_path / "recipients.txt").write_text(ann.public)
-    (tmp_path / "password").write_text("pw\n")
-    lines = recipe("Keeping settings and secrets in one file").splitlines()
-    assert "--keep-newline" in shell("\n".join(lines[:2])).stderr
+    (tmp_path / "recipients.txt").write_text(ann.public[:-1])
+    lines = recipe("Keeping settings and secrets in one file").partition("./anchor.pyz import")[0]
+    assert "recipients.txt" in shell(f"exec <<< pw\n{lines}").stderr
     assert (tmp_path / "shop.env").read_text() == "POOL=20\n"
