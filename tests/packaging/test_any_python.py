@@ -107,6 +107,7 @@ def mirror(status):
 def checkout(tmp_path):
     """All that the build reads, without a cache."""
     copy_context(ROOT, ROOT / "examples/docker/Dockerfile.dockerignore", tmp_path / "checkout")
+    (tmp_path / "checkout/anchor.pyz").unlink(missing_ok=True)
     return tmp_path / "checkout"
 
 

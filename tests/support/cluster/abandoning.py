@@ -9,10 +9,10 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from anchor.client import Client
+from anchor.client import Client, LockLost
 from tests.support.cluster.backups import endpoints, run_cli
 from tests.support.cluster.processes import ROOT, NodeProcess, running_cluster
 from tests.support.waiting import READY_SECONDS, eventually
@@ -97,7 +97,12 @@ def check_old_waiter_queues_again(tmp_path, preserve, sources=None):
         with Client(address, timeout=READY_SECONDS) as client:
             for _ in range(WRITES // 2):
                 client.put("k", "abandoned")
-            with client.lock("l", ttl=60), contender(address, sources) as waiter:
+            # The restore takes the lock from its holder too.
+            with (
+                suppress(LockLost),
+                client.lock("l", ttl=60),
+                contender(address, sources) as waiter,
+            ):
                 eventually("the client waits", lambda: len(queue_of(client)) == 2)
                 old = queue_of(client)[1]
                 waiter.send_signal(signal.SIGSTOP)
