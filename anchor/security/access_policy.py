@@ -242,6 +242,8 @@ class AccessPolicy:
         )
         # Called with an issuer's name if a JWT has a key that it lacks. It may wait for new keys.
         self.on_unknown_key: Callable[[str], None] = lambda _issuer: None
+        # Called with the hash of an unknown token, which may be a new administrator token.
+        self.on_unknown_token: Callable[[bytes], None] = lambda _token_hash: None
         # The callers whose tokens will expire. An expiry does not change the records' version.
         self.expiring_callers: WeakSet[Caller] = WeakSet()
         self.token_usage: dict[bytes, TokenUsage] = {}  # by hash, for stored tokens only

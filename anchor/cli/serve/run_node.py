@@ -272,7 +272,7 @@ def _with_authorization(
         node_store, policy, settings.request_timeout_ms / 1000, monitor, audited
     )
     reconciler = AccessReconciler(node_store, store.user_admin, lambda: _read_admin_hash(settings))
-    store.authorizer.on_unknown_token = reconciler.register_if_admin
+    store.authorizer.access.on_unknown_token = reconciler.register_if_admin
     permanent.spawn(reconciler.run)
     expiry = TokenExpiry(store.authorizer.access, node_store.state.access_change_callbacks)
     permanent.spawn(expiry.run)
