@@ -183,7 +183,7 @@ def test_an_installed_tool_is_found_behind_another_projects_anchor(tmp_path):
 def test_a_missing_server_says_how_to_get_one(tmp_path):
     program = "from anchor.testing import Node; Node()"
     output = output_of(python(tmp_path, "-S", "-c", program, PATH=str(tmp_path)), 1)
-    assert re.search(r"ServerError: .* not installed .*ANCHOR_BINARY .*pip install", output)
+    assert re.search(r"ServerError: .* not installed .*ANCHOR_BINARY .*uv tool install", output)
 
 
 @pytest.mark.parametrize(
