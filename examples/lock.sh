@@ -14,10 +14,10 @@ key=nightly/$(printf %.16s "$session")
 trap 'curl -fsS -X DELETE $url/sessions/$session >/dev/null' EXIT  # releases the lock
 trap 'exit 1' HUP INT TERM
 while sleep 3 && kill -0 $$; do
-  curl -s -m 3 -X POST $url/sessions/$session/keepalive || true
+  curl -s -m 3 -X POST "$url/sessions/$session/keepalive" || true
 done >/dev/null 2>&1 &
 curl -fsS -X PUT "$url/kv/$key?session=$session" -d "$(uname -n)" >/dev/null
 curl -fsS "$url/locks/wait?key=$key" -w '%{http_code}' | grep -qE '^204|"holding"' || exit 1
-entry=$(curl -fsS $url/kv/$key -H 'Accept: application/json')
+entry=$(curl -fsS "$url/kv/$key" -H 'Accept: application/json')
 token=$(printf %s "$entry" | sed 's/.*"create_revision": *\([0-9]*\).*/\1/')
 ./backup.sh "$token"
