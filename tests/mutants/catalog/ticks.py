@@ -38,7 +38,7 @@ TICKS = (
         "client/ticks/protocol.py",
         "elif not mod_revision or record.predates_restore(revision, node_ms):",
         "elif not mod_revision:",
-        Tested(f"{_STORIES}[check_no_time_runs_twice]"),
+        Tested(f"{_STORIES}[check_no_time_runs_twice]", "AssertionError: seed"),
     ),
     Mutant(
         "deleted-record-blocks-nothing",
@@ -46,7 +46,7 @@ TICKS = (
         "client/ticks/protocol.py",
         "((first_ms, last_ms),), reporter",
         "((0, 0),), reporter",
-        Tested(f"{_STORIES}[check_no_time_runs_twice]"),
+        Tested(f"{_STORIES}[check_no_time_runs_twice]", "AssertionError: seed"),
     ),
     Mutant(
         "progress-written-unconditionally",
@@ -54,7 +54,7 @@ TICKS = (
         "client/ticks/protocol.py",
         "txn([is_unchanged], [put]",
         "txn([], [put]",
-        Tested(f"{_STORIES}[check_no_time_runs_twice]"),
+        Tested(f"{_STORIES}[check_no_time_runs_twice]", "AssertionError: seed"),
     ),
     Mutant(
         "old-miss-outlasts-a-success",
