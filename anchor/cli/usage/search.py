@@ -51,15 +51,17 @@ _FILLER = re.compile(
 
 
 def search(query: str) -> list[Section]:
-    """Return the sections that match best. The release notes describe the past, and are skipped."""
+    """Return the sections that match best, without those of the release notes."""
     names = (name for name in manual.pages() if name != "releases")
     sections = [section for name in names for section in manual.sections(name)]
     terms = dict.fromkeys(_TERM.findall(query.lower()))
     scores: dict[Section, list[float]] = {}
     for pattern in (_pattern_of(term) for term in terms if not _FILLER.fullmatch(term)):
         found = {each: score for each in sections if (score := _score(each, pattern))}
+        if not found:
+            continue
+        rarity = math.log(len(sections) / len(found))
         for section, score in found.items():
-            rarity = math.log(len(sections) / len(found))
             scores.setdefault(section, []).append(score * rarity)
 
     def rank(section: Section) -> float:
