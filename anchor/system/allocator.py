@@ -24,6 +24,7 @@ import mmap
 import platform
 from array import array
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -60,10 +61,16 @@ def _is_glibc() -> bool:
     return platform.libc_ver()[0] == "glibc"
 
 
+@cache
+def _libc() -> ctypes.CDLL:
+    """Return the one handle of the C library, because a discarded handle is cyclic garbage."""
+    return ctypes.CDLL(None)
+
+
 def configure() -> None:
     """Use one arena for all threads. Call it before the process starts any."""
     if _is_glibc():
-        mallopt = ctypes.CDLL(None).mallopt
+        mallopt = _libc().mallopt
         mallopt(_M_ARENA_MAX, 1)
         mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_BYTES)
         mallopt(_M_TRIM_THRESHOLD, _TRIM_THRESHOLD_BYTES)
@@ -97,7 +104,7 @@ def use_huge_pages(addresses: list[int]) -> None:
 
     Other threads wait only while the kernel copies one range.
     """
-    madvise = ctypes.CDLL(None).madvise
+    madvise = _libc().madvise
     for address in addresses:
         madvise(ctypes.c_void_p(address), ctypes.c_size_t(HUGE_PAGE_BYTES), _MADV_COLLAPSE)
 
@@ -116,7 +123,7 @@ def maintain_heap() -> None:
     """Return free memory and create huge pages whenever that is due. Runs in its own greenlet."""
     if not _is_glibc():
         return
-    malloc_trim, in_thread = ctypes.CDLL(None).malloc_trim, gevent.get_hub().threadpool.apply
+    malloc_trim, in_thread = _libc().malloc_trim, gevent.get_hub().threadpool.apply
     initial_bytes = trimmed_bytes = resident_bytes()
     checks = 0
     while True:

@@ -11,6 +11,7 @@ import sys
 import pytest
 
 from anchor.system import allocator
+from tests.support.cli.processes import ROOT
 from tests.support.plugins.tiers import UNSUPPORTED
 
 pytestmark = pytest.mark.system
@@ -99,3 +100,22 @@ def test_an_older_kernel_causes_no_error(monkeypatch: pytest.MonkeyPatch) -> Non
     memory[offset] = 1
     allocator.use_huge_pages([address])
     assert memory[offset] == 1
+
+
+GARBAGE_SCRIPT = """
+from anchor.system import allocator
+from tests.support.garbage import count_garbage
+
+def maintain():
+    allocator.use_huge_pages(allocator.resident_ranges())
+    return count_garbage()
+
+maintain()
+assert maintain() == {}
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc is configured")
+def test_the_move_to_huge_pages_leaves_no_cyclic_garbage() -> None:
+    """A node makes it seconds after its start, where another test may be counting garbage."""
+    subprocess.run([sys.executable, "-c", GARBAGE_SCRIPT], check=True, timeout=60, cwd=ROOT)
