@@ -53,7 +53,7 @@ __all__ = [
     "with_run",
 ]
 
-VERSION = "0.12.0"
+VERSION = "0.13.0"
 
 
 WATCH_PROGRESS_MS = 300_000
