@@ -94,6 +94,12 @@ def test_only_the_whole_name_of_a_subcommand_shows_its_help(name):
     assert commands_in(shown(f"{name} cluster"))
 
 
+def test_a_search_that_starts_with_a_subcommand_points_to_its_help():
+    assert shown("get mykey").endswith("\n\nFor the subcommand: anchor get --help")
+    assert shown("token new ci").endswith("\n\nFor the subcommand: anchor token new --help")
+    assert "--help" not in shown("renew certificate")
+
+
 def test_the_manual_has_the_words_for_which_the_synonyms_stand():
     text = " ".join(" ".join(map(manual.page, manual.pages())).lower().split())
     assert [word for words in SYNONYMS.values() for word in words if word not in text] == []
