@@ -26,7 +26,7 @@ class Story:
         self.world, self.rng, self.hosts, self.is_strict = world, world.rng, world.hosts, is_strict
         self.violations = {}
         self._backups = []
-        self._served_at = self._restored_at = -math.inf
+        self._served_at = self._restored_at = self._moved_at = -math.inf
         self._justified_at = 0.0  # when there was last no problem, or a reason for one
 
     def run(self, actions=10):
@@ -68,9 +68,10 @@ class Story:
     def _is_excused(self, host):
         return host.is_old and not self.is_strict and host.agent and not host.is_serving
 
-    @staticmethod
-    def _deadline(host):
-        return host.broken_since + DETECTION_SECONDS + STARTING_SECONDS * (host.release == HANGS)
+    def _deadline(self, host):
+        """Until a moved host's old address expires, its new one seems to replace a lost host."""
+        start_seconds = STARTING_SECONDS * (host.release == HANGS)
+        return max(host.broken_since + start_seconds, self._moved_at) + DETECTION_SECONDS
 
     def deploy(self, _host):
         """Restart one host after another. A bad release may reach only some."""
@@ -110,6 +111,7 @@ class Story:
         if host.is_serving and not host.is_in_maintenance:
             self.wait(4)
             host.lose_power()
+            self._moved_at = self.world.now
             self.wait(self.rng.choice((0, 40)))
             host.address = self.world.new_address()
             host.start(GOOD)

@@ -169,6 +169,11 @@ class Host:
         self._protocol.is_loop, self._protocol.is_closed = not self.is_cron, self.is_stopped
         self._starts += 1
 
+    @property
+    def has_claim(self):
+        """Whether a stop would cost a run, also one whose claim is still on its way."""
+        return self.is_running or self._protocol._pending is not None
+
     def stop(self):
         self.is_stopped = self._protocol.is_closed = True
 

@@ -52,11 +52,11 @@ def check_no_time_runs_twice(seed):
 def check_a_healthy_job_never_warns(seed):
     with closing(World(seed, loss=0.02)) as world:
         rng = world.rng
-        period, backups, interrupted = rng.choice(PERIODS), [], 0
+        period, backups, interrupted = rng.choice(PERIODS), [], None
 
         def lacks_success(since):
             """A second interruption in a row would be a real problem."""
-            return since and all(each.result != SUCCESS for each in world.history[since:])
+            return since is not None and SUCCESS not in {e.result for e in world.history[since:]}
 
         options = {"has_lock": rng.random() < 0.5, "is_cron": rng.random() < 0.8}
         options |= {"run_seconds": run_lengths(rng), "grace": rng.choice((60, 300))}
@@ -71,9 +71,9 @@ def check_a_healthy_job_never_warns(seed):
                 period = rng.choice(PERIODS)
             if event in {"replace", "schedule"}:
                 hosts.append(world.start(period, **options))
-            may_stop = len(hosts) > 1 and not (hosts[0].is_running and lacks_success(interrupted))
+            may_stop = len(hosts) > 1 and not (hosts[0].has_claim and lacks_success(interrupted))
             if event in {"replace", "schedule", "stop"} and may_stop:
-                interrupted = len(world.history) if hosts[0].is_running else interrupted
+                interrupted = len(world.history) if hosts[0].has_claim else interrupted
                 hosts.pop(0).stop()
             backups.append(world.backup())
             if event == "restore":
