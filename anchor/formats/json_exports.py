@@ -44,7 +44,8 @@ class JsonConverter:
     """Converts one file. Its iterators raise ImportFormatError.
 
     An element of an array that has only a key and a value is Consul's if ``arrays_in_base64``.
-    If that is None, the values are text, and a file in which they all look encoded is rejected.
+    A file in which no such value looks encoded is then rejected, because ``true`` is Base64 too.
+    With None, the values are text, and a file in which they all look encoded is rejected.
     """
 
     def __init__(
@@ -53,7 +54,7 @@ class JsonConverter:
         self._findings = findings
         self._allow_empty_values = allow_empty_values
         self._arrays_in_base64 = arrays_in_base64
-        self._looks_encoded: bool | None = None  # all such values so far; None before the first
+        self._looks_encoded = set[bool]()  # the verdicts on such values so far
         # The current etcd export, which may consist of several pages.
         self._keys = 0
         self._has_values = False
@@ -72,7 +73,12 @@ class JsonConverter:
                 elements = self._expand(text.value())
             yield from map(_encode, elements)
         self._end_etcd_export()
-        if self._looks_encoded:
+        if self._arrays_in_base64 and self._looks_encoded == {False}:
+            raise ImportFormatError(
+                "no value is Base64 of text, which 'kv import' expects; use 'import' to store the "
+                'values as they are, or add "flags": 0 to each element to decode binary values'
+            )
+        if self._arrays_in_base64 is None and self._looks_encoded == {True}:
             raise ImportFormatError(
                 "every value is Base64 of text, as in an export of Consul; use 'kv import' to "
                 "decode the values, or pass --format jsonl to store them as they are"
@@ -107,8 +113,8 @@ class JsonConverter:
                         "'kv import' expects; use 'import' to store the values as they are"
                     )
                 element = fields | {"flags": 0}
-            elif self._arrays_in_base64 is None and value and self._looks_encoded is not False:
-                self._looks_encoded = _is_encoded_text(value)
+            if value:
+                self._looks_encoded.add(_is_encoded_text(value))
         return self._expand(element)
 
     def _expand(self, element: Json) -> Iterator[Json]:
