@@ -30,7 +30,7 @@ IN_CI = {
     f"{TLS} --token-file huge": LARGE,
     f"{TLS} --ca huge": LARGE,
     "sync app/ --once --to=out --template huge": LARGE,
-    "sync app/ --once --format=json --to huge": LARGE,
+    "sync app/ --once --format=json --to huge": "correct the path, or remove the file",
     "exec app/ --cache huge -- true": LARGE,
     f"{NODE} --tls-cert={CERT} --tls-key={KEY} --tls-ca huge": LARGE,
     "import huge": "is not text",

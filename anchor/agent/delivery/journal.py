@@ -11,6 +11,7 @@ A change has three steps, and each is recorded in a hidden file beside the desti
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import json
 import os
@@ -19,7 +20,6 @@ from typing import TYPE_CHECKING
 
 from anchor.agent.delivery.files import OWN_PREFIX, PRIVATE, Destination, File, explained
 from anchor.agent.delivery.target import DeliveryError
-from anchor.conventions.files import check_size
 from anchor.system import fsync
 from anchor.system.file_status import exists, is_dir
 
@@ -91,8 +91,11 @@ class Journal:
 
         Raises OSError for a file that is too large to be the right one.
         """
-        if isinstance(content, bytes) and exists(path := self.destination.path):
-            check_size(path.stat().st_size, len(content) + _MAX_SHRINK_BYTES, path)
+        path = self.destination.path
+        is_replaced = isinstance(content, bytes) and exists(path)
+        if is_replaced and path.stat().st_size > len(content) + _MAX_SHRINK_BYTES:
+            reason = f"it would shrink by more than {_MAX_SHRINK_BYTES >> 20} MiB"
+            raise OSError(errno.EFBIG, f"{reason}; correct the path, or remove the file", str(path))
         is_pending = self._state.is_installing or self._state.is_reload_owed
         return not is_pending and not self.destination.differences(self._files_for(content))
 

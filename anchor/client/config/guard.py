@@ -58,7 +58,7 @@ def _reject_if_false(result: object) -> Awaitable[None] | None:
         _reject_if_false(await pending)
 
     if result is False:
-        raise ValueError("validate returned False")
+        raise ValueError("validate returned False; to accept the keys, return nothing")
     return later(result) if inspect.isawaitable(result) else None
 
 

@@ -19,6 +19,11 @@ if TYPE_CHECKING:
     from anchor.client.errors import LockLost
     from anchor.client.transactions import Condition
 
+_ADVICE = (
+    "To handle a loss, catch LockLost, test `lost` in the block, or pass on_lost. "
+    "If the block deletes the lock's own prefix, keep that data below another prefix."
+)
+
 
 class Held:
     """The state of a lock, shared by the blocking and the asyncio ``Lock``."""
@@ -80,6 +85,7 @@ class Held:
         if loss := await self._protocol.release(checks=checks, needs_proof=must_raise):
             self._log_once(token, loss)
             if must_raise:
+                loss.add_note(_ADVICE)
                 raise loss
 
     def _log_once(self, token: int, loss: LockLost) -> None:

@@ -194,7 +194,7 @@ def test_a_start_never_falls_back_to_before_a_prefix_had_keys(client, layers):
 def test_only_false_from_validate_rejects(client, layers):
     results = {b"false": False, b"zero": 0, None: None}
     with client.config(layers[0], validate=lambda keys: results[keys.get("a")]) as config:
-        with pytest.raises(InvalidConfig, match="returned False"):
+        with pytest.raises(InvalidConfig, match=r"returned False; .* return nothing"):
             config.wait_for(client.put(layers[0] + "a", "false"))
         assert config.wait_for(client.put(layers[0] + "a", "zero")) == {"a": b"zero"}
 

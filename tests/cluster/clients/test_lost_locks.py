@@ -39,6 +39,7 @@ def test_a_block_whose_lock_was_broken_raises_and_logs(cluster, caplog, hold):
         with pytest.raises(LockLost, match=r"'broken'.*deleted") as lost, hold(client, "broken"):
             client.delete_prefix("broken/")
         assert lost.value.name == b"broken"
+        assert all(each in lost.value.__notes__[0] for each in ("on_lost", "own prefix"))
         with hold(client, "broken", wait=0):
             pass
     assert losses(caplog) == [str(lost.value)]
