@@ -249,8 +249,8 @@ def _check_not_empty(plan: RunSubcommand, file: BinaryIO) -> None:
     if not (file_type(sys.stdin) == stat.S_IFREG if name == STDIO else is_file(Path(name))):
         reason = Effect.NONE.explain("the input is empty", "imported")
         raise ImportFormatError(
-            f"{reason}; check the command that writes it, or pass --format jsonl if it is an "
-            "export that may have no keys"
+            f"{reason}; check the command that writes it. If it may have no keys, save it to a "
+            "file first, or pass --format jsonl for an export"
         )
 
 

@@ -100,6 +100,7 @@ def test_an_empty_pipe_is_no_file_of_settings(anchor, flags, content):
     with pipe(content) as name:
         result = anchor("import", name, *flags.split())
     assert (result.code, "the input is empty" in result.err) == (1, True)
+    assert "save it to a file first" in result.err
 
 
 @pytest.mark.parametrize(
