@@ -1,4 +1,4 @@
-"""Runs the backup tasks, and the listings of S3, in child processes."""
+"""Runs the backup tasks, the listings of S3 and the probes of directories in child processes."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 PROGRESS_TIMEOUT_SECONDS = 300.0
 """A worker that reports no progress for this long is blocked on a hung location."""
+_SCRIPT = Path(__file__).with_name("worker.py")
 
 
 class BackupError(Exception):
@@ -62,6 +63,18 @@ def list_remote_backups(
     return build_listing([StoredObject(**each) for each in found], timeline, node_id, time.time())
 
 
+def is_hung(directory: Path, seconds: float) -> bool:
+    """Return whether a directory does not respond in time, as on a mount whose server is down."""
+    worker = Worker("probe", _SCRIPT, [str(directory)])
+    try:
+        worker.call("probe", (), seconds)
+    except WorkerError as error:
+        return isinstance(error, WorkerTimeoutError)
+    finally:
+        worker.close()
+    return False
+
+
 def _call(
     name: str,
     method: str,
@@ -71,8 +84,7 @@ def _call(
     is_urgent: bool,
 ) -> None:
     """An urgent child has the node's priority, so that a busy machine does not delay it."""
-    script = Path(__file__).with_name("worker.py")
-    worker = Worker(name, script, [address], is_background=not is_urgent)
+    worker = Worker(name, _SCRIPT, [address], is_background=not is_urgent)
     try:
         worker.call(method, arguments, PROGRESS_TIMEOUT_SECONDS, on_report=on_report)
     finally:

@@ -1,4 +1,4 @@
-"""The process that writes one backup and runs the post-backup command, or lists S3.
+"""The process that writes one backup and runs the post-backup command, or reads a location.
 
 ``launcher.py`` starts it. It reports about once a second while it makes progress.
 """
@@ -238,6 +238,11 @@ class Service:
 
         for stored in list_objects(S3Location(self._address)):
             child_server.report(**asdict(stored))
+
+    def probe(self) -> None:
+        """Return once the directory's file system has responded. NFS does not cache this call."""
+        with contextlib.suppress(OSError):
+            os.statvfs(self._address)
 
 
 if __name__ == "__main__":

@@ -8,12 +8,15 @@ directory (:mod:`anchor.backup.scheduled.encryption`).
 from __future__ import annotations
 
 from operator import attrgetter
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.backup.locations import LocationError, open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.scheduled.encryption import record_recipients
+from anchor.backup.scheduled.launcher import is_hung
 from anchor.cli.serve import service_user
+from anchor.cli.terminal.errors import print_error
 from anchor.cli.terminal.output import ask, may_ask
 from anchor.storage import StorageError
 
@@ -23,6 +26,8 @@ if TYPE_CHECKING:
     from anchor.backup.locations.backups import FullBackup
     from anchor.backup.replay.restore import Sequel
     from anchor.settings import Settings
+
+DIRECTORY_TIMEOUT_SECONDS = 30.0  # as long as S3 may take to respond
 
 
 def end_encrypted(backups: Iterable[FullBackup]) -> bool:
@@ -35,15 +40,23 @@ def were_encrypted(settings: Settings, sequel: Sequel | None, identities: Sequen
     """Return whether the cluster of one backup file has encrypted its latest backups.
 
     A file from ``snapshot save`` is unencrypted in any case, so the node's location has to tell.
+    A location that is lost or down must not prevent the restore of that file.
     """
     if sequel is not None:
         return end_encrypted(sequel.later_backups)
     if identities or settings.backup_to is None or settings.backup_recipients:
         return bool(identities or settings.backup_recipients)
+    location = settings.backup_to
+    if isinstance(location, Path) and is_hung(location, DIRECTORY_TIMEOUT_SECONDS):
+        print_error(
+            f"warning: {location} does not respond; if its backups are encrypted, add "
+            "--backup-recipient to the node's settings"
+        )
+        return False
     try:
-        with service_user.for_backups(settings.backup_to):
-            return end_encrypted(list_full_backups(open_location(settings.backup_to)))
-    except LocationError:  # a lost location must not prevent the restore of a file
+        with service_user.for_backups(location):
+            return end_encrypted(list_full_backups(open_location(location)))
+    except LocationError:
         return False
 
 

@@ -62,6 +62,17 @@ def test_for_a_saved_file_the_nodes_location_decides(old, restore, tmp_path, loc
     assert restore(file, f"--backup-to={tmp_path / location}") == code
 
 
+def test_saved_file_is_restored_without_a_location_that_hangs(
+    old, restore, tmp_path, monkeypatch, capsys
+):
+    file = shutil.copy(old.backup(), tmp_path / "all.backup")
+    cluster = Archived(tmp_path / "encrypted", recipients=[new_identity(tmp_path / "key")])
+    cluster.backup()  # reading this would fail the restore
+    monkeypatch.setattr(encryption, "DIRECTORY_TIMEOUT_SECONDS", 0)
+    assert restore(file, f"--backup-to={cluster.path}") == 0
+    assert f"{cluster.path} does not respond" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("is_archive", [True, False])
 def test_cluster_that_had_turned_encryption_off_is_not_asked(old, restore, tmp_path, is_archive):
     old.recipients = [new_identity(tmp_path / "key")]
