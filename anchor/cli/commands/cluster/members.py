@@ -103,7 +103,10 @@ def remove(client: Client, plan: RunSubcommand) -> int:
     client.remove(member_id)
     write(b"OK\n")
     if uses_tls:
-        print_error(f"{member_id} now needs 'member add' to join, unless nodes share a certificate")
+        print_error(
+            f"{member_id} now needs 'member add' to join, if it has a certificate of its own from "
+            "'secure'"
+        )
     if uses_tls and not is_unknown:
         print_error(
             f"warning: the certificate of {member_id} stays valid; erase its key, or rotate the CA "
@@ -199,7 +202,7 @@ SUBCOMMANDS = {
         remove, (1, 1),
         "Fails if too few of the remaining voters are reachable. Removing a node that is no "
         "longer a member is not an error. With TLS, that ID then needs 'member add' to join, "
-        "unless the nodes share a certificate.",
+        "if it has a certificate of its own from 'secure'.",
         examples=("anchor.pyz member remove node4",), page="membership",
         check=_check_member, timeout_ms=MEMBERSHIP_TIMEOUT_MS,
     ),
