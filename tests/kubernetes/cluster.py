@@ -180,6 +180,13 @@ class Kubernetes:
         finally:
             self.kubectl("uncordon", NODE)
 
+    def schedule(self, pod: str) -> None:
+        """Assign a pending pod to the node, as the scheduler would."""
+        eventually(f"{pod} exists", lambda: self.kubectl("get", "pod", pod, "--ignore-not-found"))
+        target = {"kind": "Node", "name": NODE}
+        binding = {"apiVersion": "v1", "kind": "Binding", "metadata": {"name": pod}}
+        self.kubectl("create", "--filename=-", stdin=json.dumps(binding | {"target": target}))
+
     def _pod(self, name: str) -> Pod:
         for pod in list(self._kubelet.pods.values()):
             if pod.name == name:

@@ -21,8 +21,9 @@ pytestmark = pytest.mark.extended
 
 def pod(witness: str = "") -> Pod:
     launch = {"program": ["anchor"], "options": {"witness": witness} if witness else {}}
-    document = {"directory": "/data/anchor", "status": {"version": "1.10"}, "launch": launch}
-    cluster = SimpleNamespace(documents={"anchor-0": document}, voters=["anchor-0"])
+    documents = {"anchor-0": {"directory": "/data/anchor", "launch": launch}}
+    statuses = {"anchor-0": {"version": "1.10"}}
+    cluster = SimpleNamespace(documents=documents, statuses=statuses, voters=["anchor-0"])
     return Pod(cast("Any", cluster), "anchor-0")
 
 
