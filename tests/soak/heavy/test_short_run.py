@@ -38,7 +38,7 @@ STEPS = (
 )
 
 
-@pytest.mark.long
+@pytest.mark.exclusive  # Its nodes have a raised priority, and would starve other tests.
 def test_heavy_clients_and_bad_disks_harm_no_other_client(tmp_path: Path) -> None:
     if (reason := unavailable_reason()) is not None:
         pytest.skip(reason)
