@@ -53,6 +53,7 @@ def test_node_with_unknown_flags_keeps_the_public_key(encrypted, new, restore):
     assert json.loads((new / BACKUP_RECIPIENTS_FILE).read_text()) == {"new": [encrypted.recipient]}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("location", "code"), [("encrypted", 1), ("archive", 0), ("lost", 0)])
 def test_for_a_saved_file_the_nodes_location_decides(old, restore, tmp_path, location, code):
     file = shutil.copy(old.backup(), tmp_path / "all.backup")
@@ -62,6 +63,7 @@ def test_for_a_saved_file_the_nodes_location_decides(old, restore, tmp_path, loc
     assert restore(file, f"--backup-to={tmp_path / location}") == code
 
 
+@pytest.mark.system
 def test_saved_file_is_restored_without_a_location_that_hangs(
     old, restore, tmp_path, monkeypatch, capsys
 ):
