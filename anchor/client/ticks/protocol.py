@@ -247,8 +247,11 @@ class TickProtocol:
         self._update_at = self._host.monotonic() + self.retry_seconds
         try:
             for _ in range(_UPDATE_ATTEMPTS):
+                reading = await self._read(_REQUEST_SECONDS)
+                # Another thread may end the run. This order sees the run or its end, or both.
+                run = self._claim.run if self._claim and self.is_running else None
                 end = self._end
-                if await self._write_progress(end):
+                if await self._write_progress(reading, run, end):
                     self._update_at = self._host.monotonic() + _HEARTBEAT_SECONDS
                     self._is_starting = False
                     self._recover()
@@ -259,15 +262,14 @@ class TickProtocol:
             if self.is_running or self._end:
                 self._report_outage(error)
 
-    async def _write_progress(self, end: End | None) -> bool:
+    async def _write_progress(self, reading: _Reading, run: Run | None, end: End | None) -> bool:
         """Return False if the record changed between the read and the write."""
-        record, mod_revision, node_ms, revision = reading = await self._read(_REQUEST_SECONDS)
+        record, mod_revision, node_ms, revision = reading
         if not mod_revision and not self.is_closed:
             record = self._first_record(reading)
         elif not mod_revision or record.predates_restore(revision, node_ms):
             return True
         reporter, key = self._reporter(), Key(self._key)
-        run = self._claim.run if self._claim and self.is_running else None
         end = self._unless_overruled(end, record)
         progress = reporter.with_schedule(record.progress, is_starting=self._is_starting)
         progress = reporter.with_run(progress, run, end)

@@ -45,6 +45,21 @@ def test_a_failure_lasts_until_a_success_and_a_stopped_job_is_overdue(world, per
     assert world.advance(period + 370) == OVERDUE
 
 
+def test_a_heartbeat_that_overlaps_the_end_of_its_run_does_not_erase_that_end(world):
+    host = world.start(600, is_cron=False, run_seconds=lambda: 500)
+    while not host.is_running:
+        world.advance(1)
+    host.kill()  # The test acts as the process's two threads.
+    world.advance(40)
+    threads = host._protocol.heartbeat(), host._protocol.leave()
+    for thread in threads:
+        thread.send(None)  # Its read is now on its way.
+    for thread in threads:
+        world.spawn(thread)
+        world.advance(20)
+    assert "was interrupted" in world.job.note
+
+
 def test_a_restart_does_not_hide_a_missed_run(world):
     host = world.start(3600)
     world.advance(3600 - world.now % 3600 + 60)
