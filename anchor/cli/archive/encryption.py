@@ -11,14 +11,14 @@ from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.backup.locations import LocationError, open_location
+from anchor.backup.locations import LocationError, Problem, open_location
 from anchor.backup.locations.backups import list_full_backups
 from anchor.backup.scheduled.encryption import record_recipients
 from anchor.backup.scheduled.launcher import is_hung
 from anchor.cli.serve import service_user
-from anchor.cli.terminal.errors import print_error
 from anchor.cli.terminal.output import ask, may_ask
 from anchor.storage import StorageError
+from anchor.system import mounts
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -40,24 +40,33 @@ def were_encrypted(settings: Settings, sequel: Sequel | None, identities: Sequen
     """Return whether the cluster of one backup file has encrypted its latest backups.
 
     A file from ``snapshot save`` is unencrypted in any case, so the node's location has to tell.
-    A location that is lost or down must not prevent the restore of that file.
+    Raises StorageError if that cannot be read, and the user does not confirm the restore.
     """
     if sequel is not None:
         return end_encrypted(sequel.later_backups)
     if identities or settings.backup_to is None or settings.backup_recipients:
         return bool(identities or settings.backup_recipients)
-    location = settings.backup_to
-    if isinstance(location, Path) and is_hung(location, DIRECTORY_TIMEOUT_SECONDS):
-        print_error(
-            f"warning: {location} does not respond; if its backups are encrypted, add "
-            "--backup-recipient to the node's settings"
+    try:
+        return end_encrypted(_backups_in(settings.backup_to))
+    except LocationError as error:
+        _confirm(
+            f"the cluster's backups may be encrypted, and they cannot be checked ({error}). This "
+            "node has no --backup-recipient, so it would write all keys unencrypted"
         )
         return False
-    try:
-        with service_user.for_backups(location):
-            return end_encrypted(list_full_backups(open_location(location)))
-    except LocationError:
-        return False
+
+
+def _backups_in(location: Path | str) -> list[FullBackup]:
+    """Raises LocationError, also for a mount that hangs or is not in use."""
+    if isinstance(location, Path):
+        if is_hung(location, DIRECTORY_TIMEOUT_SECONDS):
+            raise LocationError(Problem.DOWN, str(location), "it does not respond")
+        try:
+            mounts.check_mounted(location)
+        except OSError as error:
+            raise LocationError(Problem.DOWN, str(location), str(error.strerror)) from None
+    with service_user.for_backups(location):
+        return list_full_backups(open_location(location))
 
 
 def recipients_to_keep(settings: Settings, identities: Sequence[object]) -> tuple[str, ...]:
@@ -69,15 +78,18 @@ def recipients_to_keep(settings: Settings, identities: Sequence[object]) -> tupl
         return ()
     if settings.backup_to is None:
         return tuple(str(each.to_public()) for each in identities if hasattr(each, "to_public"))
-    problem = (
+    _confirm(
         "this backup or the cluster's latest is encrypted, but this node has no "
         f"--backup-recipient, so it would write all keys unencrypted to {settings.backup_to}"
     )
-    if may_ask() and ask(f"warning: {problem}. Continue?"):
-        return ()
-    raise StorageError(
-        f"{problem}; add that option to the node's settings, or pass --skip-encryption-check"
-    )
+    return ()
+
+
+def _confirm(problem: str) -> None:
+    if not (may_ask() and ask(f"warning: {problem}. Continue?")):
+        raise StorageError(
+            f"{problem}; add that option to the node's settings, or pass --skip-encryption-check"
+        )
 
 
 def keep_recipients(settings: Settings, recipients: tuple[str, ...]) -> None:

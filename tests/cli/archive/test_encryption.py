@@ -9,6 +9,7 @@ import pytest
 
 from anchor.cli.archive import encryption
 from anchor.storage.directory import BACKUP_RECIPIENTS_FILE
+from anchor.system import mounts
 from tests.support.backup.location_keys import new_identity
 from tests.support.backup.replay_archives import Archived
 
@@ -54,25 +55,44 @@ def test_node_with_unknown_flags_keeps_the_public_key(encrypted, new, restore):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize(("location", "code"), [("encrypted", 1), ("archive", 0), ("lost", 0)])
+@pytest.mark.parametrize(("location", "code"), [("encrypted", 1), ("archive", 0), ("empty", 0)])
 def test_for_a_saved_file_the_nodes_location_decides(old, restore, tmp_path, location, code):
     file = shutil.copy(old.backup(), tmp_path / "all.backup")
     for cluster_id, recipients in ("b", [new_identity(tmp_path / "key")]), ("c", []):
         cluster = Archived(tmp_path / "encrypted", cluster_id * 32, recipients)
         cluster.backup()  # the second stands for reinstalled hosts
+    (tmp_path / "empty").mkdir()
     assert restore(file, f"--backup-to={tmp_path / location}") == code
 
 
 @pytest.mark.system
-def test_saved_file_is_restored_without_a_location_that_hangs(
-    old, restore, tmp_path, monkeypatch, capsys
+@pytest.mark.parametrize(
+    "reason", ["create or mount it", "it does not respond", "is not mounted", "Too many levels"]
+)
+def test_a_location_that_cannot_be_checked_needs_a_decision(
+    old, new, restore, tmp_path, monkeypatch, capsys, reason
 ):
-    file = shutil.copy(old.backup(), tmp_path / "all.backup")
-    cluster = Archived(tmp_path / "encrypted", recipients=[new_identity(tmp_path / "key")])
-    cluster.backup()  # reading this would fail the restore
-    monkeypatch.setattr(encryption, "DIRECTORY_TIMEOUT_SECONDS", 0)
-    assert restore(file, f"--backup-to={cluster.path}") == 0
-    assert f"{cluster.path} does not respond" in capsys.readouterr().err
+    file, location = shutil.copy(old.backup(), tmp_path / "all.backup"), tmp_path / "nas"
+    match reason:
+        case "it does not respond":
+            location.mkdir()
+            monkeypatch.setattr(encryption, "DIRECTORY_TIMEOUT_SECONDS", 0)
+        case "is not mounted":
+            location.mkdir()
+            monkeypatch.setattr(mounts, "FSTAB", tmp_path / "fstab")
+            mounts.FSTAB.write_text(f"nas:/export {location} nfs defaults 0 0\n")
+        case "Too many levels":
+            location.symlink_to(location)
+    assert restore(file, f"--backup-to={location}") == 1
+    error = capsys.readouterr().err
+    assert reason in error
+    assert "--skip-encryption-check" in error
+    assert not new.exists()
+
+    recipient = new_identity(tmp_path / "key")
+    for decision in "--skip-encryption-check", f"--backup-recipient={recipient}":
+        assert restore(file, f"--backup-to={location}", decision) == 0
+        shutil.rmtree(new)
 
 
 @pytest.mark.parametrize("is_archive", [True, False])
