@@ -54,7 +54,7 @@ class JsonConverter:
         self._findings = findings
         self._allow_empty_values = allow_empty_values
         self._arrays_in_base64 = arrays_in_base64
-        self._looks_encoded = set[bool]()  # the verdicts on such values so far
+        self._looks_encoded = set[bool]()  # the verdicts on such values, until one is as expected
         # The current etcd export, which may consist of several pages.
         self._keys = 0
         self._has_values = False
@@ -113,7 +113,7 @@ class JsonConverter:
                         "'kv import' expects; use 'import' to store the values as they are"
                     )
                 element = fields | {"flags": 0}
-            if value:
+            if value and bool(self._arrays_in_base64) not in self._looks_encoded:
                 self._looks_encoded.add(_is_encoded_text(value))
         return self._expand(element)
 
