@@ -294,6 +294,8 @@ class LockClient(Process):
         self.spawn(keep())
         ttl_multiple = 0.0 if self._is_stopping else self._rng.choice((0.0, 0.3, 2.0))
         release_at = clock() + ttl_multiple * self._ttl_seconds * self._rng.random()
+        if ttl_multiple and self._rng.random() < 0.3:  # Other faults rarely hit a holder.
+            self._cluster.later(1000 * (release_at - clock()) * self._rng.random(), self.break_lock)
         while True:
             if await self._wait_if_lost(holding, lost):
                 break
