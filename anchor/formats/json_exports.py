@@ -44,7 +44,7 @@ class JsonConverter:
     """Converts one file. Its iterators raise ImportFormatError.
 
     An element of an array that has only a key and a value is Consul's if ``arrays_in_base64``.
-    A file in which no such value looks encoded is then rejected, because ``true`` is Base64 too.
+    Its value must then be Base64 of text, because a word such as ``true`` is valid Base64 too.
     With None, the values are text, and a file in which they all look encoded is rejected.
     """
 
@@ -54,7 +54,7 @@ class JsonConverter:
         self._findings = findings
         self._allow_empty_values = allow_empty_values
         self._arrays_in_base64 = arrays_in_base64
-        self._looks_encoded = set[bool]()  # the verdicts on such values, until one is as expected
+        self._looks_encoded = set[bool]()  # the verdicts on such values, up to the first False
         # The current etcd export, which may consist of several pages.
         self._keys = 0
         self._has_values = False
@@ -73,11 +73,6 @@ class JsonConverter:
                 elements = self._expand(text.value())
             yield from map(_encode, elements)
         self._end_etcd_export()
-        if self._arrays_in_base64 and self._looks_encoded == {False}:
-            raise ImportFormatError(
-                "no value is Base64 of text, which 'kv import' expects; use 'import' to store the "
-                'values as they are, or add "flags": 0 to each element to decode binary values'
-            )
         if self._arrays_in_base64 is None and self._looks_encoded == {True}:
             raise ImportFormatError(
                 "every value is Base64 of text, as in an export of Consul; use 'kv import' to "
@@ -107,13 +102,14 @@ class JsonConverter:
             fields = {name.lower(): each for name, each in element.items()}
             value = fields["value"]
             if self._arrays_in_base64:
-                if isinstance(value, str) and _decoded(value) is None:
+                if isinstance(value, str) and not _is_encoded_text(value):
                     raise ImportFormatError(
-                        f"the value of {printable(str(fields['key']), 100)} is not Base64, which "
-                        "'kv import' expects; use 'import' to store the values as they are"
+                        f"the value of {printable(str(fields['key']), 100)} is not Base64 of text, "
+                        "which 'kv import' expects; use 'import' to store the values as they are, "
+                        'or add "flags": 0 to each element to decode binary values'
                     )
                 element = fields | {"flags": 0}
-            if value and bool(self._arrays_in_base64) not in self._looks_encoded:
+            elif value and False not in self._looks_encoded:
                 self._looks_encoded.add(_is_encoded_text(value))
         return self._expand(element)
 
@@ -262,15 +258,10 @@ def starts_with_other_names(content: bytes) -> bool:
     return not names <= known and names.isdisjoint({"key", "kvs", "action"})
 
 
-def _decoded(value: str) -> bytes | None:
-    with suppress(ValueError):
-        return a2b_base64(value, strict_mode=True)
-    return None
-
-
 def _is_encoded_text(value: Json) -> bool:
-    decoded = _decoded(value) if isinstance(value, str) else None
-    if decoded is None:
+    try:
+        decoded = a2b_base64(value, strict_mode=True)
+    except TypeError, ValueError:
         return False
     return "".join(decoded.decode(errors="surrogateescape").split()).isprintable()
 

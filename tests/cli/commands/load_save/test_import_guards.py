@@ -169,17 +169,17 @@ def test_an_array_of_text_is_imported_as_it_is(anchor, client, app, file, values
     assert [*state(client, app).values()] == [each.encode() for each in values]
 
 
-@pytest.mark.parametrize("values", [("MjA=", "db1"), ("true", "8080", "")])
+@pytest.mark.parametrize("values", [("MjA=", "db1"), ("true", "8080", ""), ("MjA=", "prod")])
 def test_kv_import_rejects_an_array_of_text(anchor, client, app, file, values):
     result = anchor("kv", "import", file("a.json", array(app, *values)))
     assert (result.code, state(client, app), "use 'import'" in result.err) == (1, {}, True)
 
 
-def test_kv_import_decodes_binary_values_beside_text_or_with_flags(anchor, client, app, file):
-    assert anchor("kv", "import", file("a.json", array(app, "/w==", "MjA="))).code == 0
+def test_kv_import_decodes_binary_values_with_flags(anchor, client, app, file):
+    assert anchor("kv", "import", file("a.json", array(app, "", "MjA="))).code == 0
     flagged = json.dumps([{"key": f"{app}2", "flags": 0, "value": "/g=="}])
     assert anchor("kv", "import", file("b.json", flagged)).code == 0
-    assert state(client, app) == {b"0": b"\xff", b"1": b"20", b"2": b"\xfe"}
+    assert state(client, app) == {b"0": b"", b"1": b"20", b"2": b"\xfe"}
 
 
 @pytest.mark.parametrize("spelling", [(), ("kv",)])
