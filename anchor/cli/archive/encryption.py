@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from anchor.backup.locations.backups import FullBackup
-    from anchor.backup.replay.restore import Sequel
     from anchor.settings import Settings
 
 DIRECTORY_TIMEOUT_SECONDS = 30.0  # as long as S3 may take to respond
@@ -36,24 +35,30 @@ def end_encrypted(backups: Iterable[FullBackup]) -> bool:
     return any(each.is_encrypted for each in newest.values())
 
 
-def were_encrypted(settings: Settings, sequel: Sequel | None, identities: Sequence[object]) -> bool:
-    """Return whether the cluster of one backup file has encrypted its latest backups.
+def ask_about_location(settings: Settings, source: Path | str | None) -> bool:
+    """Ask if the node's location has encrypted backups, and return whether the user was asked.
 
-    A file from ``snapshot save`` is unencrypted in any case, so the node's location has to tell.
-    Raises StorageError if that cannot be read, and the user does not confirm the restore.
+    ``source`` is the location of the restored backup, which may be an old copy. It is None for a
+    file from ``snapshot save``. That shows nothing, so an unreadable location needs a decision too.
+    Raises StorageError if the user does not confirm.
     """
-    if sequel is not None:
-        return end_encrypted(sequel.later_backups)
-    if identities or settings.backup_to is None or settings.backup_recipients:
-        return bool(identities or settings.backup_recipients)
-    try:
-        return end_encrypted(_backups_in(settings.backup_to))
-    except LocationError as error:
-        _confirm(
-            f"the cluster's backups may be encrypted, and they cannot be checked ({error}). This "
-            "node has no --backup-recipient, so it would write all keys unencrypted"
-        )
+    location = settings.backup_to
+    if location is None or settings.backup_recipients or _address(location) == _address(source):
         return False
+    try:
+        if not end_encrypted(_backups_in(location)):
+            return False
+        _confirm(settings, "the latest backups in --backup-to are encrypted")
+    except LocationError as error:
+        if source is not None:
+            return False
+        _confirm(settings, f"the cluster's backups may be encrypted ({error})")
+    return True
+
+
+def _address(location: Path | str | None) -> Path | str | None:
+    """Normalize a location without accessing it."""
+    return location.absolute() if isinstance(location, Path) else location and location.rstrip("/")
 
 
 def _backups_in(location: Path | str) -> list[FullBackup]:
@@ -78,14 +83,15 @@ def recipients_to_keep(settings: Settings, identities: Sequence[object]) -> tupl
         return ()
     if settings.backup_to is None:
         return tuple(str(each.to_public()) for each in identities if hasattr(each, "to_public"))
-    _confirm(
-        "this backup or the cluster's latest is encrypted, but this node has no "
-        f"--backup-recipient, so it would write all keys unencrypted to {settings.backup_to}"
-    )
+    _confirm(settings, "this backup or the cluster's latest is encrypted")
     return ()
 
 
-def _confirm(problem: str) -> None:
+def _confirm(settings: Settings, finding: str) -> None:
+    problem = (
+        f"{finding}, but this node has no --backup-recipient, so it would write all keys "
+        f"unencrypted to {settings.backup_to}"
+    )
     if not (may_ask() and ask(f"warning: {problem}. Continue?")):
         raise StorageError(
             f"{problem}; add that option to the node's settings, or pass --skip-encryption-check"

@@ -95,6 +95,32 @@ def test_a_location_that_cannot_be_checked_needs_a_decision(
         shutil.rmtree(new)
 
 
+@pytest.mark.system
+@pytest.mark.parametrize("is_archive", [True, False])
+@pytest.mark.parametrize(("location", "code"), [("archive", 1), ("lost", 0)])
+def test_an_old_copy_does_not_hide_the_later_encryption(
+    old, restore, tmp_path, is_archive, location, code
+):
+    name = old.backup(continuous=False).name
+    copy = shutil.copytree(old.path, tmp_path / "copy")
+    old.put(3)
+    old.recipients = [new_identity(tmp_path / "key")]
+    old.backup(continuous=False)
+    assert (
+        restore(copy if is_archive else copy / name, f"--backup-to={tmp_path / location}") == code
+    )
+
+
+@pytest.mark.parametrize("is_archive", [True, False])
+def test_another_clusters_encryption_in_the_restored_location_does_not_count(
+    old, restore, tmp_path, is_archive
+):
+    backup = old.backup()
+    Archived(old.path, "b" * 32, [new_identity(tmp_path / "key")]).backup()
+    words = (old.path, f"--cluster-id={old.cluster_id}") if is_archive else (backup,)
+    assert restore(*words, f"--backup-to={old.path}") == 0
+
+
 @pytest.mark.parametrize("is_archive", [True, False])
 def test_cluster_that_had_turned_encryption_off_is_not_asked(old, restore, tmp_path, is_archive):
     old.recipients = [new_identity(tmp_path / "key")]

@@ -180,7 +180,10 @@ def _run_on_file(plan: RunSnapshot) -> int:
         if plan.users and sequel is None:
             return fail("snapshot restore", _not_a_location("users", str(plan.file)), USAGE)
         if settings is not None:
-            if plan.checks_encryption and encryption.were_encrypted(settings, sequel, identities):
+            source = _location_of(plan.file) if sequel else None
+            is_encrypted = encryption.end_encrypted(sequel.later_backups) if sequel else identities
+            checks = plan.checks_encryption and not encryption.ask_about_location(settings, source)
+            if checks and is_encrypted:
                 recipients = encryption.recipients_to_keep(settings, identities)
             resources.enter_context(_restoring_to(settings.directory))
         backup_file.describe_or_restore(
@@ -197,23 +200,28 @@ def _run_on_file(plan: RunSnapshot) -> int:
     return OK
 
 
+def _location_of(file: Path | str) -> Path | str:
+    return file.parent if isinstance(file, Path) else file.rpartition("/")[0]
+
+
 def _run_on_archive(plan: RunSnapshot, archive: ArchiveOptions) -> int:
-    from anchor.cli.archive import source  # noqa: PLC0415 - loads RocksDB
+    from anchor.cli.archive import encryption, source  # noqa: PLC0415 - loads RocksDB
     from anchor.cli.serve import service_user  # noqa: PLC0415 - slow to import
 
     for note in plan.notes:
         print_note(note)
-    if plan.settings is None:
+    if (settings := plan.settings) is None:
         with service_user.for_backups(archive.location):
             return source.describe(archive, as_json=plan.as_json)
-    directory = plan.settings.directory
+    checks = plan.checks_encryption and not encryption.ask_about_location(
+        settings, archive.location
+    )
+    directory = settings.directory
     with (
         _restoring_to(directory),
         service_user.for_backups(archive.location, restores_to=directory),
     ):
-        source.restore(
-            archive, plan.point, plan.settings, plan.users, checks_encryption=plan.checks_encryption
-        )
+        source.restore(archive, plan.point, settings, plan.users, checks_encryption=checks)
     return OK
 
 
