@@ -14,7 +14,7 @@ from tests.support.backup.location_keys import new_identity
 from tests.support.backup.replay_archives import Archived
 
 
-@pytest.fixture(params=["archive", "name", "copy"])
+@pytest.fixture(params=["archive", "name", pytest.param("copy", marks=pytest.mark.system)])
 def encrypted(request, tmp_path):
     """A cluster with encrypted backups. ``words`` select them in one of three ways."""
     recipient = new_identity(tmp_path / "key")
