@@ -19,6 +19,16 @@ while os.dup(0) < 1024:
     pass
 smoke.check_blocking(sys.argv[1])
 """
+WITH_SLOW_CALLBACK = """
+import eventlet
+eventlet.monkey_patch()
+import sys, threading, time, uuid
+from anchor.client import Client
+client, prefix, entered = Client(sys.argv[1]), f"{uuid.uuid4()}/", threading.Event()
+with client.config(prefix, on_change=lambda _: (entered.set(), time.sleep(0.3))):
+    client.put(prefix + "a", "1")
+    assert entered.wait(60)
+"""
 TASKS = """
 import os, signal
 from celery import Celery, signals
@@ -51,6 +61,10 @@ def python(server, tmp_path):
 
 def test_the_client_works_with_descriptors_above_1023(python, server):
     assert_passes(*python("-c", WITH_MANY_FILES, server[0]))
+
+
+def test_a_configuration_closes_during_a_slow_callback(python, server):
+    assert_passes(*python("-c", WITH_SLOW_CALLBACK, server[0]))
 
 
 def test_the_client_works_in_a_celery_worker(python, tmp_path):

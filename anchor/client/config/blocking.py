@@ -192,7 +192,7 @@ call_in_uwsgi_worker(_start_deferred)
 STOP_SECONDS = 1.0
 """How long ``stop`` waits for a thread that is in a callback or in a DNS lookup."""
 
-_ABORT_INTERVAL_SECONDS = 0.02
+_ABORT_INTERVAL_SECONDS = 0.001
 _PAUSE_SECONDS = 1e-6  # with 0, gevent would not poll its sockets
 
 
@@ -254,7 +254,7 @@ class ThreadRuntime:
                     sockets = list(self._sockets)
                 for sock in sockets:  # repeatedly, because it has no effect before ``connect``
                     sock.abort()
-                thread.join(_ABORT_INTERVAL_SECONDS)
+                time.sleep(_ABORT_INTERVAL_SECONDS)  # eventlet's ``join`` raises on a timeout
 
     def abandon(self) -> None:
         """Stop in a forked child, without waiting and without disturbing the parent.
