@@ -39,9 +39,13 @@ def node(tmp_path_factory):
 
 
 def history(node, prefix, *fields):
-    status, _, body = node.request("GET", f"/history?prefix={prefix}")
-    assert status == 200, body
-    changes = json.loads(body)["changes"]
+    changes, after = [], ""
+    while after is not None:  # a busy node ends a page early
+        status, _, body = node.request("GET", f"/history?prefix={prefix}{after}")
+        assert status == 200, body
+        page = json.loads(body)
+        changes += page["changes"]
+        after = page["next"] and f"&after={page['next']}"
     assert all(change["time"] for change in changes)
     return [tuple(change[field] for field in fields) for change in changes]
 
