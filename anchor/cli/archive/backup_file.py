@@ -197,11 +197,19 @@ def _access_changes(sequel: Sequel, users: str | None, cluster_id: str) -> Recor
     return changes_between(access.at_point, records)
 
 
+def split_address(file: Path | str) -> tuple[Path | str, str]:
+    """Return the location and the name of a file or of an object in S3."""
+    if isinstance(file, str):
+        address, _, name = file.rpartition("/")
+        return address, name
+    return file.parent, file.name
+
+
 def read_sequel_beside(file: Path | str, identities: tuple[object, ...]) -> Sequel | None:
     """Read what followed a scheduled backup in its location. Return None for any other file."""
     if not isinstance(file, str) and parse_backup_name(file.name) is None:
         file = file.resolve()  # a link such as latest.backup
-    address, name = file.rsplit("/", 1) if isinstance(file, str) else (file.parent, file.name)
+    address, name = split_address(file)
     if parse_backup_name(name) is None:
         return None
     try:
@@ -268,7 +276,7 @@ def open_backup(file: Path | str, identities: tuple[object, ...]) -> Iterator[Bi
     with ExitStack() as resources:
         stream: BinaryIO
         if isinstance(file, str):
-            address, _, name = file.rpartition("/")
+            address, name = split_address(file)
             location = RetryingLocation(open_location(address), print_error)
             stream = _stream_of(resources.enter_context(closing(location.read(name))))
         else:

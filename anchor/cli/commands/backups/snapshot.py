@@ -180,7 +180,7 @@ def _run_on_file(plan: RunSnapshot) -> int:
         if plan.users and sequel is None:
             return fail("snapshot restore", _not_a_location("users", str(plan.file)), USAGE)
         if settings is not None:
-            source = _location_of(plan.file) if sequel else None
+            source = backup_file.split_address(plan.file)[0] if sequel else None
             is_encrypted = encryption.end_encrypted(sequel.later_backups) if sequel else identities
             checks = plan.checks_encryption and not encryption.ask_about_location(settings, source)
             if checks and is_encrypted:
@@ -198,10 +198,6 @@ def _run_on_file(plan: RunSnapshot) -> int:
         if settings is not None:
             encryption.keep_recipients(settings, recipients)
     return OK
-
-
-def _location_of(file: Path | str) -> Path | str:
-    return file.parent if isinstance(file, Path) else file.rpartition("/")[0]
 
 
 def _run_on_archive(plan: RunSnapshot, archive: ArchiveOptions) -> int:
