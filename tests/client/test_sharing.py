@@ -163,6 +163,20 @@ def test_greenlets_share_a_client(start: str) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
+def test_a_thread_does_not_get_a_gevent_socket_of_another_thread() -> None:
+    """Threads that start before the patches, as in a preloaded Gunicorn worker, have own hubs."""
+    program = (
+        f"{PATCH}{IMPORT}import gevent, sys\n"
+        "client = Client(sys.argv[1])\n"
+        "gevent.get_hub().threadpool.apply(client.get, ['k'])\n"
+        "client.get('k'), client.get('k')\n"
+    )
+    with FakeNode() as node:
+        subprocess.run([sys.executable, "-c", program, node.endpoint], check=True, timeout=60)
+        first, second, third = (seen.connection for seen in node.seen)
+        assert first != second == third
+
+
 def test_forked_child_uses_its_own_connections_and_sessions() -> None:
     """Two processes that shared a session's sequence numbers would lose writes."""
     program = IMPORT + (

@@ -14,6 +14,7 @@ import threading
 import time
 import weakref
 from functools import partial
+from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
@@ -142,6 +143,11 @@ class Config[K: (str, bytes), V = Any](ConfigView[K, V], Closing):
         self._runtime.abandon()
         self._runtime = ThreadRuntime(self._credentials)
         self._mirror = self._mirror.copy(self._runtime)
+        if isinstance(_thread.start_new_thread, BuiltinFunctionType):
+            # The child may apply gevent's patches next. A thread that ran after them would start
+            # greenlets, which stop when that thread ends.
+            self._start_in_child(self._runtime, self._mirror)
+            return
         # ``Thread.start`` waits, which under gevent would run the parent's greenlets within fork().
         with self._reporting_thread_failure():
             _thread.start_new_thread(self._start_in_child, (self._runtime, self._mirror))

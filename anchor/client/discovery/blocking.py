@@ -5,6 +5,7 @@ from __future__ import annotations
 import _thread
 import atexit
 import contextlib
+import math
 import threading
 import time
 from typing import TYPE_CHECKING, Any, Literal, Self
@@ -174,7 +175,13 @@ class FloorService(BaseFloorService[Config[bytes]], Service):
     def forked(self) -> None:
         was_loading, self._loading = self._loading.locked(), threading.Lock()
         if was_loading and self._listing is not None:  # No mirror reports that change again.
-            _thread.start_new_thread(self._report, (None,))  # ``Thread.start`` would wait.
+            _thread.start_new_thread(self._load_in_child, ())  # ``Thread.start`` would wait.
+
+    def _load_in_child(self) -> None:
+        self._report(None)
+        # If gevent has patched the child meanwhile, a new mirror's greenlets need this thread.
+        with contextlib.suppress(Stopped):
+            run_sync(self._config._runtime.sleep(math.inf))  # noqa: SLF001 - not for applications
 
     def close(self) -> None:
         super().close()

@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import math
 import socket
+import sys
 from typing import TYPE_CHECKING, Final
 
 from anchor.client.clock import clock
@@ -43,6 +44,11 @@ class BaseSocket:
     def fileno(self) -> int:
         """Return the file descriptor, or -1 after ``close``."""
         return self._sock.fileno()
+
+    def is_bound_to_another_thread(self) -> bool:
+        """Return whether this is a socket of gevent, which works only in the thread of its hub."""
+        hub = getattr(self._sock, "hub", None)
+        return hub is not None and hub is not sys.modules["gevent"].get_hub()
 
     def abort(self) -> None:
         """Shut the connection down, which wakes a thread or task that waits on it."""
@@ -129,6 +135,9 @@ class BaseConnection[S: BaseSocket]:
 
     def _serialize(self, request: Request) -> bytes:
         return serialize_request(self.endpoint, request.with_headers(**self.auth_headers))
+
+    def is_bound_to_another_thread(self) -> bool:
+        return self.timed.is_bound_to_another_thread()
 
     def limit_stalls(self, seconds: float) -> None:
         self.timed.stall_seconds = seconds

@@ -245,6 +245,9 @@ class Connection(Protocol):
     async def read_response(self, request: Request) -> tuple[Response, bool]:
         """Return the response, and whether the connection can be reused."""
 
+    def is_bound_to_another_thread(self) -> bool:
+        """Return whether the calling thread cannot use it."""
+
     def fileno(self) -> int:
         """Return the socket's file descriptor."""
 

@@ -82,6 +82,10 @@ def is_uwsgi_parent() -> bool:
 
 def prepare_for_threads() -> None:
     """Call this before starting a background thread. It warns about unsafe options of uWSGI."""
+    # Gunicorn imports gevent, forks, and then applies the patches. Each thread then creates a hub,
+    # which imports these two settings. A thread that waits for that import needs a hub to wait.
+    if settings := getattr(sys.modules.get("gevent"), "config", None):
+        _ = settings.loop, settings.format_context
     if is_uwsgi_parent():
         import warnings  # noqa: PLC0415 - only needed under uWSGI
 

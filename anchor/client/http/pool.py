@@ -219,7 +219,8 @@ class ConnectionPool:
                 if not pooled:
                     return None
                 since, connection = pooled.pop()
-            if clock() - since < MAX_IDLE_SECONDS and not _is_stale(connection):
+            is_unusable = connection.is_bound_to_another_thread() or _is_stale(connection)
+            if clock() - since < MAX_IDLE_SECONDS and not is_unusable:
                 return connection
             connection.close()
 

@@ -81,7 +81,7 @@ class Connection(BaseConnection):
     def __init__(self, cluster, endpoint):
         super().__init__(endpoint, self, {})
         self.cluster, self.line = cluster, b""
-        self.close = self.abort = self.fileno = lambda: None
+        self.close = self.abort = self.fileno = self.is_bound_to_another_thread = lambda: None
 
     @property
     def fault(self):

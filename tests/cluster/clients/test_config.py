@@ -369,23 +369,35 @@ def test_close_interrupts_a_wait_for_a_silent_node(node, secure, prefix, uses_tl
 
 
 FORKING = """
-import os, sys, time
+import os, sys, threading, time
 address, prefix, kind = sys.argv[1:]
-if kind == "gevent":
+if kind != "threads":
     from gevent import monkey
+if kind == "gevent":
     monkey.patch_all()
 from anchor.client import Client
-from anchor.client.config import follower
+from anchor.client.config import blocking, follower
 follower.STUCK_SECONDS = 1e9  # only an intact watch may deliver the changes
 
 client, seen = Client(address), []
 config = client.config(prefix, on_change=lambda update: seen.append(update.current["a"]))
 config.wait_for(client.put(prefix + "a", "before"))
+if kind == "gevent in a busy child":  # Its other threads run only after the patches.
+    def late(function, pause=time.sleep):
+        def call(*arguments):
+            while threading.get_native_id() != os.getpid() and not is_patched:
+                pause(0.01)
+            return function(*arguments)
+        return call
+
+    is_patched = False
+    blocking.Config._start = late(blocking.Config._start)
+    blocking.run_sync = late(blocking.run_sync)
 child = os.fork()
 if not child:
-    if kind == "gevent in the child":  # as in Gunicorn's gevent worker with --preload
-        from gevent import monkey
+    if kind.startswith("gevent in"):  # as in Gunicorn's gevent worker with --preload
         monkey.patch_all()
+        is_patched = True
     for value in ("1", "2", "child"):
         assert config.wait_for(client.put(prefix + "a", value), timeout=60)["a"] == value.encode()
     while seen[-1:] != [b"child"]:
@@ -397,7 +409,9 @@ config.close()
 """
 
 
-@pytest.mark.parametrize("kind", ["threads", "gevent", "gevent in the child"])
+@pytest.mark.parametrize(
+    "kind", ["threads", "gevent", "gevent in the child", "gevent in a busy child"]
+)
 def test_parent_and_child_both_stay_current_after_a_fork(address, prefix, kind):
     arguments = [sys.executable, "-W", "ignore", "-c", FORKING, address, prefix, kind]
     done = subprocess.run(arguments, cwd=ROOT, capture_output=True, text=True, check=False)

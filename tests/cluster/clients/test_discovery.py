@@ -627,6 +627,39 @@ def test_a_process_removes_its_own_keys_at_exit_and_not_its_parents(node, admin,
     assert kind == "asyncio" or history(admin, f"services/{web}/child-1") == ["put", message]
 
 
+FORKING_DURING_A_LOAD = """
+import os, sys, time
+from gevent import monkey
+from anchor.client import Client
+url, web = sys.argv[1:]
+client, steps, pause = Client(url), [], time.sleep
+service, other = client.service(web, min_healthy=0.5), f"other-{web}/".encode()
+
+async def load_another_service():
+    while "patched" not in steps:
+        pause(0.01)
+    await service._watch(other, lambda update: None)
+    steps.append("loaded")
+
+service._load = load_another_service
+service._loading.acquire()
+if not (child := os.fork()):
+    monkey.patch_all()
+    steps.append("patched")
+    while "loaded" not in steps:
+        time.sleep(0.01)
+    assert service._mirrors[other].wait_for(client.put(other + b"a", "1"), timeout=60)
+    sys.exit()
+assert os.waitpid(child, 0)[1] == 0
+"""
+
+
+def test_a_load_that_a_fork_interrupts_leaves_working_mirrors_under_gevent(node, web):
+    arguments = [sys.executable, "-W", "ignore", "-c", FORKING_DURING_A_LOAD, node.url, web]
+    done = subprocess.run(arguments, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 def test_bad_arguments_are_rejected(node):
     with Client(node.url) as client:
         for arguments, kind, text in [

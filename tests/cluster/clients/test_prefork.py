@@ -115,8 +115,10 @@ def test_workers_follow_changes_under_the_defaults_of_uwsgi(uwsgi, master, node,
 
 
 @pytest.mark.extended
-def test_preloaded_workers_of_gunicorn_follow_changes(node, address, tmp_path):
-    command = [sys.executable, "-m", "gunicorn", "--preload", "--workers=2", "-b", address, "app"]
+@pytest.mark.parametrize("worker_class", ["sync", "gevent"])
+def test_preloaded_workers_of_gunicorn_follow_changes(node, address, worker_class, tmp_path):
+    options = "--preload", "--workers=2", f"--worker-class={worker_class}", f"--bind={address}"
+    command = [sys.executable, "-m", "gunicorn", *options, "app"]
     with serving(command, node, tmp_path) as log:
         check_that_both_workers_follow(node, address)
     assert "set_healthy(False) has no effect" in log.read_text()
