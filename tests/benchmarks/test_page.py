@@ -19,8 +19,6 @@ from tests.benchmarks.publishing.chart import draw
 pytestmark = pytest.mark.extended
 
 SETUP = saved.Setup("1.2.3", "abc1234", "3.5.0", "2 cores of Abacus", 3, 2)
-# 0.12.0 was published without the times of its commands. Every later version must have them.
-IS_0_12 = saved.load("workloads")[0][1].version == "0.12.0"
 
 
 def compared(name, ours, theirs):
@@ -56,7 +54,7 @@ def test_all_saved_results_come_from_the_same_versions_and_machine():
     assert len(sections) == 1, f"repeat the older sections with --save: {dict(sections)}"
 
 
-@pytest.mark.parametrize("section", [s for s in page.TABLES if not (IS_0_12 and s == "commands")])
+@pytest.mark.parametrize("section", page.TABLES)
 def test_a_published_section_has_results_with_the_same_runs(section):
     assert len({(setup.runs, setup.seconds) for _, setup in saved.load(section)}) == 1
 
@@ -122,8 +120,7 @@ def test_the_summary_has_the_range_of_the_costs_that_were_measured():
 def test_every_row_of_the_summary_has_a_saved_result():
     sections = *summary.RATE_SECTIONS, *summary.COST_SECTIONS
     names = {summary.subject(row) for section in sections for row, _ in saved.load(section)}
-    missing = {*summary.RATES, *summary.COSTS} - names
-    assert missing == ({commands.SHORT_COMMAND} if IS_0_12 else set())
+    assert {*summary.RATES, *summary.COSTS} <= names
 
 
 def test_saved_times_of_commands_reach_the_manual_and_the_readme(tmp_path, monkeypatch):
