@@ -20,14 +20,18 @@ while os.dup(0) < 1024:
 smoke.check_blocking(sys.argv[1])
 """
 WITH_SLOW_CALLBACK = """
-import eventlet
-eventlet.monkey_patch()
-import sys, threading, time, uuid
+import eventlet, sys
+eventlet.monkey_patch(all=True, time=sys.argv[2] == "patched")
+import threading, uuid
 from anchor.client import Client
-client, prefix, entered = Client(sys.argv[1]), f"{uuid.uuid4()}/", threading.Event()
-with client.config(prefix, on_change=lambda _: (entered.set(), time.sleep(0.3))):
+from anchor.client.config import blocking
+blocking.STOP_SECONDS = 60
+client, prefix = Client(sys.argv[1]), f"{uuid.uuid4()}/"
+entered, left = threading.Event(), threading.Event()
+with client.config(prefix, on_change=lambda _: (entered.set(), eventlet.sleep(0.3), left.set())):
     client.put(prefix + "a", "1")
     assert entered.wait(60)
+assert left.is_set()
 """
 TASKS = """
 import os, signal
@@ -63,8 +67,9 @@ def test_the_client_works_with_descriptors_above_1023(python, server):
     assert_passes(*python("-c", WITH_MANY_FILES, server[0]))
 
 
-def test_a_configuration_closes_during_a_slow_callback(python, server):
-    assert_passes(*python("-c", WITH_SLOW_CALLBACK, server[0]))
+@pytest.mark.parametrize("sleep", ["patched", "native"])
+def test_a_configuration_closes_during_a_slow_callback(python, server, sleep):
+    assert_passes(*python("-c", WITH_SLOW_CALLBACK, server[0], sleep))
 
 
 def test_the_client_works_in_a_celery_worker(python, tmp_path):

@@ -5,7 +5,6 @@ It runs on threads or greenlets whose every wait can be interrupted.
 
 from __future__ import annotations
 
-import _thread
 import atexit
 import contextlib
 import os
@@ -14,7 +13,6 @@ import threading
 import time
 import weakref
 from functools import partial
-from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, Any
 
 from anchor.client.clock import clock
@@ -29,6 +27,7 @@ from anchor.client.http.fork_safety import (
     detect_fork,
     is_uwsgi_parent,
     prepare_for_threads,
+    start_threads_later,
 )
 from anchor.client.http.pool import ConnectionPool
 from anchor.client.sync_io import Closing, TimedSocket, connect_async, run_sync
@@ -143,14 +142,8 @@ class Config[K: (str, bytes), V = Any](ConfigView[K, V], Closing):
         self._runtime.abandon()
         self._runtime = ThreadRuntime(self._credentials)
         self._mirror = self._mirror.copy(self._runtime)
-        if isinstance(_thread.start_new_thread, BuiltinFunctionType):
-            # The child may apply gevent's patches next. A thread that ran after them would start
-            # greenlets, which stop when that thread ends.
-            self._start_in_child(self._runtime, self._mirror)
-            return
-        # ``Thread.start`` waits, which under gevent would run the parent's greenlets within fork().
         with self._reporting_thread_failure():
-            _thread.start_new_thread(self._start_in_child, (self._runtime, self._mirror))
+            start_threads_later(partial(self._start_in_child, self._runtime, self._mirror))
 
     def _start_in_child(self, runtime: ThreadRuntime, mirror: Mirror[K]) -> None:
         with self._reporting_thread_failure():
@@ -257,10 +250,9 @@ class ThreadRuntime:
             is_other = thread is not threading.current_thread()
             while is_other and thread.is_alive() and clock() < deadline:
                 with self._condition:
-                    sockets = list(self._sockets)
-                for sock in sockets:  # repeatedly, because it has no effect before ``connect``
-                    sock.abort()
-                time.sleep(_ABORT_INTERVAL_SECONDS)  # eventlet's ``join`` raises on a timeout
+                    for sock in self._sockets:  # repeatedly, as it has no effect before ``connect``
+                        sock.abort()
+                    self._condition.wait(_ABORT_INTERVAL_SECONDS)  # eventlet's ``join`` would raise
 
     def abandon(self) -> None:
         """Stop in a forked child, without waiting and without disturbing the parent.

@@ -97,7 +97,7 @@ class Credentials:
         self._files = tuple(filter(None, (self._ca_file, *self._cert_and_key)))
         has_only_token = directory is None and settings.keys() <= {"token", "token_file"}
         self._is_plaintext = has_only_token and bool(self.plaintext_authorization()[0])
-        self._cached: tuple[list[int], ssl.SSLContext] | None = None
+        self._cached: tuple[object, ssl.SSLContext] | None = None
 
     def resolve(self, endpoint: str) -> str:
         """Add ``https://`` to a bare endpoint, unless it may fall back to plaintext."""
@@ -117,8 +117,9 @@ class Credentials:
     def _current_context(self) -> ssl.SSLContext:
         try:
             mtimes = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - runs for every connection
-            if self._cached is None or self._cached[0] != mtimes:
-                self._cached = mtimes, self._create_context()
+            version = mtimes, ssl.SSLContext  # gevent replaces the class, which breaks old contexts
+            if self._cached is None or self._cached[0] != version:
+                self._cached = version, self._create_context()
         except OSError as error:
             raise BadCredentials(f"{error.filename}: {describe_read_failure(error)}") from None
         return self._cached[1]
@@ -253,7 +254,7 @@ async def _open[S](
         if credentials is None or endpoint.startswith("http://"):
             headers, token = credentials.plaintext_authorization() if credentials else ({}, None)
             return await open_transport(None), headers, token
-        context = credentials.context()
+        context_class, context = ssl.SSLContext, credentials.context()
         headers, token = credentials.authorization() if sends_token else ({}, None)
         try:
             return await open_transport(context), headers, token
@@ -261,6 +262,10 @@ async def _open[S](
             if endpoint.startswith("https://") or not is_not_tls(error):
                 reason = credentials.describe_tls_error(error, endpoint)
                 raise NotSent(reason, certificate=_certificate_fault(error)) from None
+        except Exception as error:
+            if ssl.SSLContext is context_class:
+                raise
+            raise NotSent(f"{endpoint}: gevent patched ssl during the handshake") from error
         return await open_transport(None), {}, None
 
 

@@ -10,6 +10,8 @@ call it too, so that background threads continue even in a child that has not us
 
 from __future__ import annotations
 
+import _thread
+import importlib
 import os
 import sys
 import threading
@@ -29,6 +31,7 @@ class ForkAware(Protocol):
 
 _registered: weakref.WeakSet[ForkAware] = weakref.WeakSet()
 _callbacks: list[Callable[[], None]] = []
+_starters: list[threading.Lock] = []  # each is held until its function has started the threads
 _reset_locks: dict[int, threading.RLock] = {}  # by process ID, because the parent's may be held
 _started_pid = _finished_pid = os.getpid()  # the last processes that started and finished a reset
 
@@ -54,6 +57,7 @@ def detect_fork() -> None:
             return
         _started_pid = pid
         try:
+            _starters.clear()
             for owner in list(_registered):
                 owner.forked()
             for callback in _callbacks:
@@ -64,6 +68,36 @@ def detect_fork() -> None:
 
 if hasattr(os, "register_at_fork"):  # Windows cannot fork
     os.register_at_fork(after_in_child=detect_fork)
+
+
+def start_threads_later(start: Callable[[], None]) -> None:
+    """Let another thread call a function that starts threads. Raises RuntimeError.
+
+    ``Thread.start`` waits. Within fork(), that would run the parent's greenlets under gevent, and
+    would run callbacks in a child that is about to call exec.
+    """
+
+    def run() -> None:
+        try:
+            start()
+        finally:
+            starter.release()
+
+    starter = threading.Lock()
+    starter.acquire()
+    _thread.start_new_thread(run, ())
+    _starters.append(starter)
+
+
+def _prepare_for_patches(event: object) -> None:
+    """Let the threads survive gevent's patches, which Gunicorn's worker applies after the fork."""
+    gevent = sys.modules["gevent"]
+    if isinstance(event, gevent.events.GeventWillPatchAllEvent):
+        # Afterwards a starter would start greenlets, which would stop when its thread ends.
+        while _starters:
+            _starters.pop().acquire()
+        # Each thread will create a hub, which imports these. Waiting for an import needs a hub.
+        _ = gevent.config.loop, gevent.config.format_context
 
 
 _uwsgi: Any = sys.modules.get("uwsgi")  # uWSGI adds it before it loads the application
@@ -82,10 +116,10 @@ def is_uwsgi_parent() -> bool:
 
 def prepare_for_threads() -> None:
     """Call this before starting a background thread. It warns about unsafe options of uWSGI."""
-    # Gunicorn imports gevent, forks, and then applies the patches. Each thread then creates a hub,
-    # which imports these two settings. A thread that waits for that import needs a hub to wait.
-    if settings := getattr(sys.modules.get("gevent"), "config", None):
-        _ = settings.loop, settings.format_context
+    if "gevent" in sys.modules:
+        subscribers = importlib.import_module("gevent.events").subscribers
+        if _prepare_for_patches not in subscribers:
+            subscribers.append(_prepare_for_patches)
     if is_uwsgi_parent():
         import warnings  # noqa: PLC0415 - only needed under uWSGI
 

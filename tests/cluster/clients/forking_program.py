@@ -53,7 +53,7 @@ def check_views(client):
         return all(ThreadPoolExecutor().map(is_updated, range(4)))
 
     def reports_a_lack_of_threads():
-        with patch("threading.Thread.start", side_effect=RuntimeError("no threads")):
+        with patch("_thread.start_new_thread", side_effect=RuntimeError("no threads")):
             return "after a fork: no threads" in str(config.error)
 
     with client.config("app/") as config:

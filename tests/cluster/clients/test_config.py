@@ -382,10 +382,13 @@ follower.STUCK_SECONDS = 1e9  # only an intact watch may deliver the changes
 client, seen = Client(address), []
 config = client.config(prefix, on_change=lambda update: seen.append(update.current["a"]))
 config.wait_for(client.put(prefix + "a", "before"))
-if kind == "gevent in a busy child":  # Its other threads run only after the patches.
+if kind == "gevent in a busy child":  # Its other threads run after the patches, if those let them.
     def late(function, pause=time.sleep):
         def call(*arguments):
-            while threading.get_native_id() != os.getpid() and not is_patched:
+            until = time.monotonic() + 1
+            is_other = threading.get_native_id() != os.getpid()
+            assert is_other or function.__name__ == "run_sync", "the fork waits for threads"
+            while is_other and not is_patched and time.monotonic() < until:
                 pause(0.01)
             return function(*arguments)
         return call
@@ -409,13 +412,37 @@ config.close()
 """
 
 
+PATCHING_BEFORE_A_HANDSHAKE = """
+import sys
+from gevent import monkey
+from anchor.client import Client
+from anchor.client.sync_io import TimedSocket
+address, prefix = sys.argv[1:]
+start_tls = TimedSocket.start_tls
+TimedSocket.start_tls = lambda *arguments: (monkey.patch_all(), start_tls(*arguments))
+assert Client(address).get(prefix) is None
+"""
+
+
+def assert_passes_with_tls(secure, program, *arguments):
+    node, ca = secure
+    command = [sys.executable, "-W", "ignore", "-c", program, node.url, *arguments]
+    variables = os.environ | {"ANCHOR_CA": str(ca), "ANCHOR_TOKEN": node.token}
+    done = subprocess.run(
+        command, cwd=ROOT, env=variables, capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_a_connection_is_opened_again_if_gevent_patches_ssl_meanwhile(secure, prefix):
+    assert_passes_with_tls(secure, PATCHING_BEFORE_A_HANDSHAKE, prefix)
+
+
 @pytest.mark.parametrize(
     "kind", ["threads", "gevent", "gevent in the child", "gevent in a busy child"]
 )
-def test_parent_and_child_both_stay_current_after_a_fork(address, prefix, kind):
-    arguments = [sys.executable, "-W", "ignore", "-c", FORKING, address, prefix, kind]
-    done = subprocess.run(arguments, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+def test_parent_and_child_both_stay_current_after_a_fork(secure, prefix, kind):
+    assert_passes_with_tls(secure, FORKING, prefix, kind)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
