@@ -116,7 +116,7 @@ def is_uwsgi_parent() -> bool:
 
 def prepare_for_threads() -> None:
     """Call this before starting a background thread. It warns about unsafe options of uWSGI."""
-    if "gevent" in sys.modules:
+    if sys.modules.get("gevent"):
         subscribers = importlib.import_module("gevent.events").subscribers
         if _prepare_for_patches not in subscribers:
             subscribers.append(_prepare_for_patches)
