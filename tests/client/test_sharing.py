@@ -164,17 +164,22 @@ def test_greenlets_share_a_client(start: str) -> None:
 
 
 def test_a_thread_does_not_get_a_gevent_socket_of_another_thread() -> None:
-    """Threads that start before the patches, as in a preloaded Gunicorn worker, have own hubs."""
+    """Threads that start before the patches, as in a preloaded Gunicorn worker, have own hubs.
+
+    The first 16 threads fill the pool, which must still take the connections of the others.
+    """
     program = (
-        f"{PATCH}{IMPORT}import gevent, sys\n"
+        f"{PATCH}{IMPORT}import gevent.threadpool, sys\n"
         "client = Client(sys.argv[1])\n"
-        "gevent.get_hub().threadpool.apply(client.get, ['k'])\n"
-        "client.get('k'), client.get('k')\n"
+        "for _ in range(16): gevent.threadpool.ThreadPool(1).apply(client.get, ['k'])\n"
+        "other = gevent.threadpool.ThreadPool(1)\n"
+        "other.apply(client.get, ['k']), client.get('k')\n"
+        "other.apply(client.get, ['k']), client.get('k')\n"
     )
     with FakeNode() as node:
         subprocess.run([sys.executable, "-c", program, node.endpoint], check=True, timeout=60)
-        first, second, third = (seen.connection for seen in node.seen)
-        assert first != second == third
+        *_, first, second, third, fourth = (seen.connection for seen in node.seen)
+        assert first == third != second == fourth
 
 
 def test_forked_child_uses_its_own_connections_and_sessions() -> None:

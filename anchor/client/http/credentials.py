@@ -117,7 +117,7 @@ class Credentials:
     def _current_context(self) -> ssl.SSLContext:
         try:
             mtimes = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - runs for every connection
-            version = mtimes, ssl.SSLContext  # gevent replaces the class, which breaks old contexts
+            version = mtimes, ssl.SSLSocket  # gevent replaces the class, which breaks old contexts
             if self._cached is None or self._cached[0] != version:
                 self._cached = version, self._create_context()
         except OSError as error:
@@ -254,7 +254,7 @@ async def _open[S](
         if credentials is None or endpoint.startswith("http://"):
             headers, token = credentials.plaintext_authorization() if credentials else ({}, None)
             return await open_transport(None), headers, token
-        context_class, context = ssl.SSLContext, credentials.context()
+        socket_class, context = ssl.SSLSocket, credentials.context()
         headers, token = credentials.authorization() if sends_token else ({}, None)
         try:
             return await open_transport(context), headers, token
@@ -263,7 +263,7 @@ async def _open[S](
                 reason = credentials.describe_tls_error(error, endpoint)
                 raise NotSent(reason, certificate=_certificate_fault(error)) from None
         except Exception as error:
-            if ssl.SSLContext is context_class:
+            if ssl.SSLSocket is socket_class:
                 raise
             raise NotSent(f"{endpoint}: gevent patched ssl during the handshake") from error
         return await open_transport(None), {}, None

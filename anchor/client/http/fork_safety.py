@@ -11,6 +11,7 @@ call it too, so that background threads continue even in a child that has not us
 from __future__ import annotations
 
 import _thread
+import contextlib
 import importlib
 import os
 import sys
@@ -116,10 +117,11 @@ def is_uwsgi_parent() -> bool:
 
 def prepare_for_threads() -> None:
     """Call this before starting a background thread. It warns about unsafe options of uWSGI."""
-    if sys.modules.get("gevent"):
-        subscribers = importlib.import_module("gevent.events").subscribers
-        if _prepare_for_patches not in subscribers:
-            subscribers.append(_prepare_for_patches)
+    if "gevent" in sys.modules:
+        with contextlib.suppress(ImportError):  # an application's tests may have replaced it
+            subscribers = importlib.import_module("gevent.events").subscribers
+            if _prepare_for_patches not in subscribers:
+                subscribers.append(_prepare_for_patches)
     if is_uwsgi_parent():
         import warnings  # noqa: PLC0415 - only needed under uWSGI
 

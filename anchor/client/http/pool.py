@@ -215,22 +215,25 @@ class ConnectionPool:
         detect_fork()
         while True:
             with self._lock:
-                pooled = self._idle.get(endpoint)
-                if not pooled:
+                pooled = self._idle.get(endpoint, [])
+                for index in reversed(range(len(pooled))):
+                    if not pooled[index][1].is_bound_to_another_thread():
+                        break
+                else:
                     return None
-                since, connection = pooled.pop()
-            is_unusable = connection.is_bound_to_another_thread() or _is_stale(connection)
-            if clock() - since < MAX_IDLE_SECONDS and not is_unusable:
+                since, connection = pooled.pop(index)
+            if clock() - since < MAX_IDLE_SECONDS and not _is_stale(connection):
                 return connection
             connection.close()
 
     def _return_to_pool(self, endpoint: str, connection: Connection) -> None:
         with self._lock:
             pooled = self._idle.setdefault(endpoint, [])
-            if not self.is_closed and len(pooled) < self._max_idle:
-                pooled.append((clock(), connection))
+            pooled.append((clock(), connection))
+            if not self.is_closed and len(pooled) <= self._max_idle:
                 return
-        connection.close()
+            _, oldest = pooled.pop(0)  # It may belong to a thread that has ended.
+        oldest.close()
 
 
 def _is_stale(connection: Connection) -> bool:
