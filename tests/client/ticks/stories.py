@@ -99,7 +99,7 @@ class Story:
             "has_lock": self.fault == "stuck lock" or rng.random() < 0.5,
             "run_seconds": lambda: self.longest * rng.uniform(0.3, 1),
         }  # fmt: skip
-        self.hosts, self.longest_period = [], self.period
+        self.hosts, self.longest_period, self.edited_at = [], self.period, 0
 
     def deploy(self, share_of_old=0.0):
         """Replace all hosts. SIGTERM kills a Python loop, unless the program handles it."""
@@ -132,7 +132,8 @@ class Story:
             each.end < now - 120 and (each.result == FAILURE or each.start > end + 60)
             for each in newer
         )
-        return not has_ended_badly and now - end < self.longest_period + self.grace + 120
+        idle_seconds = now - max(end, self.edited_at)  # A new schedule starts a new period.
+        return not has_ended_badly and idle_seconds < self.longest_period + self.grace + 120
 
     def await_success(self, *, is_problem=None):
         """Wait until a run that starts from now on has succeeded, and the record shows that."""
@@ -156,7 +157,7 @@ class Story:
                 world.delete()
                 self.await_success()  # A time that is due just then is really missed.
             elif event == "schedule":
-                self.period = rng.choice(PERIODS)
+                self.period, self.edited_at = rng.choice(PERIODS), world.now
                 self.longest_period = max(self.period, self.longest_period)
                 self.deploy()
             else:
