@@ -35,11 +35,11 @@ class Acceptor(StreamServer):
     def _warnings(self) -> WarningLimiter:
         return WarningLimiter(_WARNING_INTERVAL_SECONDS)
 
-    def accept(self) -> tuple[socket, Any]:
+    def accept(self) -> tuple[socket, Any] | None:
         """Accept one connection, if there is one. Raises OSError."""
         return super().do_read()
 
-    def do_read(self) -> tuple[socket, Any]:
+    def do_read(self) -> tuple[socket, Any] | None:
         """Call ``accept``, and make gevent back off if resources have run out."""
         try:
             return self.accept()
