@@ -20,8 +20,7 @@ FIRST_SEED = 1000 * SEED  # no test walks through more than 1,000 seeds
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure() -> None:
     from hypothesis import core  # noqa: PLC0415 - importers of the constants do not need it
-    from hypothesis.internal import entropy  # noqa: PLC0415
-    from hypothesis.internal.conjecture import providers  # noqa: PLC0415
+    from hypothesis.internal import constants_ast, entropy  # noqa: PLC0415
 
     core.global_force_seed = SEED
     # On first use, Hypothesis looks for references to its generator. After conftest.py has frozen
@@ -31,7 +30,7 @@ def pytest_configure() -> None:
     if not SEED:
         # Hypothesis also draws the literals of all imported modules, so any edit would change the
         # examples. Parsing those modules also takes each worker several seconds.
-        providers.is_local_module_file = lambda _: False
+        constants_ast._is_local_file = lambda _: False
 
 
 @pytest.hookimpl(tryfirst=True)
