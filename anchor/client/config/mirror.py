@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from anchor.client.clock import clock
 from anchor.client.config.snapshot import EMPTY, ConfigSnapshot
-from anchor.client.errors import BadCredentials, ConfigTimeout
+from anchor.client.errors import BadCredentials, ConfigTimeout, Refused
 from anchor.client.http.arguments import check_seconds, to_revision
 from anchor.client.http.responses import is_transient
 
@@ -209,6 +209,8 @@ def secrets_of[K: (str, bytes)](snapshot: ConfigSnapshot[K]) -> Container[object
 
 
 def _is_permanent(error: ClientError) -> bool:
+    if isinstance(error, Refused) and error.code == "future_revision":
+        return False  # The cluster was replaced, and the next probe makes the follower reload.
     return isinstance(error, BadCredentials) or not is_transient(error)
 
 

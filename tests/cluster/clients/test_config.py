@@ -239,6 +239,24 @@ def restored(node, tmp_path_factory):
         cluster.kill_all()
 
 
+def test_wait_for_outlasts_a_cluster_that_is_replaced_during_a_probe(relay, monkeypatch, tmp_path):
+    monkeypatch.setattr(follower, "INTERVAL_SECONDS", 1e6)  # Only ``wait_for`` starts a probe.
+    check_page = follower.Prober._is_other_history
+
+    def replace_after_the_first_prefix(*arguments):
+        monkeypatch.setattr(follower.Prober, "_is_other_history", check_page)
+        relay.switch_to(empty.nodes[0].http_port)
+        return check_page(*arguments)
+
+    with running_cluster(tmp_path, 1) as empty, Client(relay.endpoint) as client:
+        client.put("lower/a", "1")
+        with client.config(["lower/", "other/"]) as config:
+            monkeypatch.setattr(
+                follower.Prober, "_is_other_history", replace_after_the_first_prefix
+            )
+            assert config.wait_for() == {}
+
+
 def test_it_follows_a_restore_and_a_cluster_with_lower_revisions(node, restored, relay, writer):
     write(writer, "restored/", a="2")
     updates = queue.Queue()
