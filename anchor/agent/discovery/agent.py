@@ -122,7 +122,7 @@ class RegistrationAgent:
         self._leave(reason, is_crash=not is_stop)
 
     def _receives_stop(self, seconds: float) -> bool:
-        while event := self._next_event(seconds):  # An exit may be reported twice.
+        while event := self._next_event(seconds):  # An exit may be reported again.
             if isinstance(event, Signal):
                 return True
         return False

@@ -10,9 +10,9 @@ to its owner, the process that started it, in lines on a socket:
 
 - The owner sends ``signal NUMBER``, ``forward NUMBER`` and ``deadline TIME``. The end of the
   stream kills the run.
-- The reaper sends the command's process ID, or a negated ``errno``, and later the exit code. It
-  sends ``leftovers CODE NAMES`` in between if the command exits before its descendants, and
-  ``killed NAMES`` before it sends SIGKILL.
+- The reaper sends the command's process ID, or a negated ``errno``, and later the exit code. In
+  between, it sends ``exited CODE`` if the command exits before its descendants, ``leftovers NAMES``
+  when it stops those, and ``killed NAMES`` before it sends SIGKILL.
 
 Without subreapers or ``/proc``, as on macOS, only the command's process group can be stopped.
 """
@@ -45,6 +45,8 @@ PR_SET_PDEATHSIG, PR_SET_NAME, PR_SET_CHILD_SUBREAPER = 1, 15, 36
 
 _NAME = b"command-reaper"
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the client's clock
+# A logger such as ``tee`` outlives the command, and exits once it has written the last output.
+_FLUSH_SECONDS = 0.5
 _MAX_NAMES = 5
 _POLL_SECONDS = 0.05
 _WARNING_SECONDS = 5.0  # until processes that survive SIGKILL are reported
@@ -298,17 +300,21 @@ def _spawn(command: list[bytes], environment: dict[bytes, bytes]) -> int:
     return pid
 
 
-def _supervise(  # noqa: C901 - one event loop
+def _supervise(  # noqa: C901, PLR0912 - one event loop
     run: Descendants, channel: int, deadline: float, grace_seconds: float, *, keeps_daemons: bool
 ) -> bool:
     """Follow the owner's requests. Return True if the run is over, False if it must be killed."""
     exits = _watch_exits()
-    grace_end, terminated_at, received = NEVER, -NEVER, b""
+    flush_end, grace_end, terminated_at, received = NEVER, NEVER, -NEVER, b""
     while run.reap() and not (keeps_daemons and run.exit_code is not None):
         now = time.clock_gettime(_CLOCK)
         if run.exit_code is not None and grace_end == NEVER:
-            _write(channel, b"leftovers %d %b\n" % (run.exit_code, run.names()))
+            _write(channel, b"exited %d\n" % run.exit_code)
+            flush_end = now + min(_FLUSH_SECONDS, grace_seconds / 10)
             grace_end = now + grace_seconds
+        if now >= flush_end:
+            flush_end = NEVER
+            _write(channel, b"leftovers %b\n" % run.names())
             if now > terminated_at + grace_seconds:  # a second SIGTERM could abort a cleanup
                 run.signal(signal.SIGTERM)
         while _signals_for_run:
@@ -317,7 +323,7 @@ def _supervise(  # noqa: C901 - one event loop
         if now >= min(deadline, grace_end):
             return False
         # The timeout of select does not count the time for which the host is suspended.
-        seconds = min(deadline - now, 1.0 if grace_end == NEVER else _POLL_SECONDS)
+        seconds = min(deadline - now, flush_end - now, 1.0 if grace_end == NEVER else _POLL_SECONDS)
         ready = select.select([channel, exits], [], [], seconds)[0]
         now = time.clock_gettime(_CLOCK)
         if exits in ready:

@@ -62,19 +62,22 @@ class Run:
     ) -> None:
         """Start the command in a new process group, or in ours. Raises CommandError.
 
-        Processes that it leaves behind get SIGTERM, and SIGKILL after its grace period. With
-        ``keeps_daemons``, they stay if the run was never signaled. ``on_exit`` is called in another
-        thread when the command exits, and again when any such processes are gone. ``output``
-        replaces standard output and error. For ``deadline``, see ``set_deadline``. A signal for
-        the reaper goes to this process, but a stop signal goes to a run that ``is_separate``.
+        Processes that it leaves behind get a moment to exit, then SIGTERM, and SIGKILL after its
+        grace period. With ``keeps_daemons``, they stay if the run was never signaled. ``on_exit``
+        is called in another thread when the command exits, and again when any such processes are
+        stopped and when they are gone. ``output`` replaces standard output and error. For
+        ``deadline``, see ``set_deadline``. A signal for the reaper goes to this process, but a stop
+        signal goes to a run that ``is_separate``.
         """
         self.exit_code = -signal.SIGKILL.value
         """The command's, once it ``has_exited``; the negated number if a signal killed it."""
         self.leftovers = ""
-        """The names of the processes that outlive the command, until they are gone."""
+        """The names of the processes that had to be stopped after it, until they are gone."""
         self.killed = ""
         """The names of the processes that the reaper had to kill, once the run has ended."""
         self.has_exited = self.is_stopping = False
+        self.has_ended = False
+        """Whether the command has exited, and all that had to be stopped is gone."""
         self.was_interrupted = False
         """Whether it got a SIGINT or SIGQUIT that it was free to survive."""
         self._on_exit, self._grace_seconds = on_exit, command.grace_seconds
@@ -186,7 +189,7 @@ class Run:
             self._replies.close()
             self._channel.close()
         self._reaper.wait()
-        self.leftovers, self.has_exited = "", True
+        self.leftovers, self.has_exited, self.has_ended = "", True, True
         self._on_exit(self)
 
     def _stop_adopting(self) -> None:
@@ -203,9 +206,11 @@ class Run:
                 kind, _, rest = os.fsdecode(line.strip()).partition(" ")
                 if kind == "killed":
                     self.killed = rest
+                elif kind == "exited":
+                    self.exit_code, self.has_exited = int(rest), True
+                    self._on_exit(self)
                 elif kind == "leftovers":
-                    code, _, self.leftovers = rest.partition(" ")
-                    self.exit_code, self.has_exited = int(code), True
+                    self.leftovers = rest
                     self._on_exit(self)
                 else:
                     return int(line)

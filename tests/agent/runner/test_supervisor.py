@@ -130,6 +130,27 @@ def test_a_server_that_goes_into_the_background_is_stopped_and_named(start, name
     assert not is_running(int(output))
 
 
+# Its child prints the time from its exit, which is its own or a signal's, until a SIGTERM.
+LEAVES_CHILD = sys.executable, "-ISc", """
+import os, signal, sys, time
+signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+reader, writer = os.pipe()
+if os.fork() == 0:
+    signal.sigwait({signal.SIGTERM})
+    print(time.monotonic() - float(os.read(reader, 100)))
+else:
+    os.write(writer, b"%f" % time.monotonic())
+    exec(sys.argv[1])
+"""  # fmt: skip
+
+
+@pytest.mark.parametrize("name", [name for name, row in TABLE.items() if row.is_wrapper])
+@pytest.mark.parametrize("ending", ["os._exit(0)", "os.kill(os.getpid(), signal.SIGKILL)"])
+def test_what_a_command_leaves_behind_has_half_a_second_until_sigterm(start, name, ending):
+    output, _ = start(name, (*LEAVES_CHILD, ending)).communicate(timeout=60)
+    assert float(output) >= 0.5
+
+
 def test_a_restarted_server_gets_the_sockets_again(start, endpoint, tmp_path):
     process = start("exec", SERVER)
     assert line_of(process) == "True True True"

@@ -150,7 +150,7 @@ class _Holder:
 
     def _hold(self, running: Run, held: Lock, deadline: float) -> bool:
         """Postpone the run's deadline until it ends. Return False if the lock is lost first."""
-        while not running.has_exited or running.leftovers:
+        while not running.has_ended:
             if held.lost or clock() >= deadline:
                 return False
             deadline = clock() + held.grace_seconds

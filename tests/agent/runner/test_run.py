@@ -1,0 +1,58 @@
+"""A logger that outlives its command still writes the command's last output."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+
+import pytest
+
+from anchor.agent.runner import run as runs
+from anchor.agent.runner.command import Command
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.system
+
+LOGGERS = [
+    "tee log",
+    "gzip | gunzip > log",
+    'while read -r line; do /bin/echo "$line"; done > log',
+]
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """Start a script whose leftovers may take as long as a busy machine needs."""
+    monkeypatch.setattr(runs, "_REAPER_SOURCE", runs._REAPER_SOURCE + b"_FLUSH_SECONDS = 600")
+
+    def start(script, grace_seconds, on_exit):
+        words = "bash", "-c", f"cd {shlex.quote(str(tmp_path))}; {script}"
+        return runs.Run(Command(words, {}, grace_seconds), on_exit)
+
+    return start
+
+
+@pytest.mark.parametrize("logger", LOGGERS)
+@pytest.mark.parametrize(("ending", "code"), [("exit 3", 3), ("kill $$", -signal.SIGTERM)])
+def test_the_exit_is_reported_at_once_and_the_logger_finishes(
+    start, tmp_path, logger, ending, code
+):
+    os.mkfifo(go := tmp_path / "go")
+    script = f"exec > >(read < go; {logger}); echo last words; {ending}"
+    stopped = set()
+    with start(script, 6000, lambda run: stopped.add(run.leftovers)) as run:
+        eventually("the command has exited", lambda: run.has_exited)
+        assert (run.exit_code, run.has_ended) == (code, False)
+        go.write_text("\n")
+        assert run.wait(60)
+    assert (tmp_path / "log").read_text() == "last words\n"
+    assert (run.has_ended, stopped, run.killed) == (True, {""}, "")
+
+
+def test_a_short_grace_period_still_begins_with_sigterm(start):
+    script = "sleep 600 & until grep -q sleep /proc/$!/comm; do :; done"
+    stopped = set()
+    with start(script, 5, lambda run: stopped.add(run.leftovers)) as run:
+        assert run.wait(60)
+    assert (stopped, run.killed) == ({"", "sleep"}, "")
