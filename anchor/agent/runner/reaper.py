@@ -311,7 +311,7 @@ def _supervise(  # noqa: C901, PLR0912 - one event loop
         if run.exit_code is not None and grace_end == NEVER:
             _write(channel, b"exited %d\n" % run.exit_code)
             flush_end = now + min(_FLUSH_SECONDS, grace_seconds / 10)
-            grace_end = now + grace_seconds
+            grace_end = flush_end + grace_seconds
         if now >= flush_end:
             flush_end = NEVER
             _write(channel, b"leftovers %b\n" % run.names())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import signal
+import time
 
 import pytest
 
@@ -50,9 +51,10 @@ def test_the_exit_is_reported_at_once_and_the_logger_finishes(
     assert (run.has_ended, stopped, run.killed) == (True, {""}, "")
 
 
-def test_a_short_grace_period_still_begins_with_sigterm(start):
-    script = "sleep 600 & until grep -q sleep /proc/$!/comm; do :; done"
-    stopped = set()
-    with start(script, 5, lambda run: stopped.add(run.leftovers)) as run:
+def test_a_short_grace_period_follows_a_wait_of_a_tenth_of_it(start):
+    script = "trap '' TERM; sleep 600 & until grep -q sleep /proc/$!/comm; do :; done"
+    stopped, started_at = set(), time.monotonic()
+    with start(script, 3, lambda run: stopped.add(run.leftovers)) as run:
         assert run.wait(60)
-    assert (stopped, run.killed) == ({"", "sleep"}, "")
+    assert time.monotonic() - started_at >= 3.3
+    assert (stopped, run.killed) == ({"", "sleep"}, "sleep")

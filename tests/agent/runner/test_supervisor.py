@@ -130,14 +130,16 @@ def test_a_server_that_goes_into_the_background_is_stopped_and_named(start, name
     assert not is_running(int(output))
 
 
-# Its child prints the time from its exit, which is its own or a signal's, until a SIGTERM.
+# Its child prints the time from the parent's exit to SIGTERM, unless its cleanup is interrupted.
 LEAVES_CHILD = sys.executable, "-ISc", """
 import os, signal, sys, time
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
 reader, writer = os.pipe()
 if os.fork() == 0:
     signal.sigwait({signal.SIGTERM})
-    print(time.monotonic() - float(os.read(reader, 100)))
+    seconds = time.monotonic() - float(os.read(reader, 100))
+    if not signal.sigtimedwait({signal.SIGTERM}, 0.2):
+        print(seconds)
 else:
     os.write(writer, b"%f" % time.monotonic())
     exec(sys.argv[1])
