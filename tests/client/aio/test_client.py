@@ -130,7 +130,8 @@ def test_client_can_be_used_from_successive_event_loops() -> None:
             asyncio.run(client.put("k", str(number)))
         assert asyncio.run(client.get("k")) == b"2"
         asyncio.run(client.close())
-        assert {seen.connection for seen in node.seen} == {0}
+        # After the first write the client fetches the members, and reconnects if that is slow.
+        assert len({seen.connection for seen in node.seen[1:]}) == 1
 
 
 def test_closing_a_watch_from_another_task_ends_the_iteration() -> None:

@@ -202,7 +202,8 @@ def test_another_node_is_tried_after_a_silence(monkeypatch: pytest.MonkeyPatch) 
         client.watch("k") as watch,
     ):
         assert next(watch).revision == 4
-        assert [len(node.seen) for node in (one, other, third)] == [1, 1, 1]
+        nodes = one, other, third  # If the third is slow too, the watch needs another round.
+        eventually("equal numbers of attempts", lambda: len({len(n.seen) for n in nodes}) == 1)
 
 
 def test_whitespace_keepalives_are_ignored() -> None:

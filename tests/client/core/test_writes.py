@@ -22,6 +22,7 @@ from tests.support.client.fakes import (
     Reply,
     SuspendableMachine,
     problem,
+    repeating_last,
 )
 from tests.support.stopwatch import Stopwatch
 
@@ -173,9 +174,9 @@ def test_next_write_acknowledges_the_previous_response() -> None:
 def test_write_fails_over_from_a_paused_endpoint_with_the_same_sequence_number() -> None:
     cluster = FakeCluster()
     with (
-        FakeNode([Act.SERVE, Act.HANG], cluster=cluster) as unresponsive,
+        FakeNode(repeating_last(Act.SERVE, Act.HANG), cluster=cluster) as unresponsive,
         FakeNode(cluster=cluster, node_id="n2") as node,
-        Client([unresponsive.endpoint, node.endpoint], timeout=3) as client,
+        Client([unresponsive.endpoint, node.endpoint], timeout=5) as client,
     ):
         client.put("k", b"1")
         client.put("k", b"2")

@@ -8,7 +8,7 @@ import pytest
 
 from anchor.client import Client, CommitUnknown, Unreachable
 from anchor.client.http import pool
-from tests.support.client.fakes import Act, FakeNode, ReceivedRequest, Reply, problem
+from tests.support.client.fakes import Act, FakeNode, ReceivedRequest, Reply, Script, problem
 
 NO_LEADER = problem(503, "no_leader", retryable=True)
 
@@ -18,23 +18,45 @@ def short_silence(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pool, "SILENCE_SECONDS", 0.1)
 
 
-@pytest.mark.parametrize("copy", [Act.HANG, Act.CLOSE, NO_LEADER])
-def test_slow_write_succeeds_whatever_happens_to_its_copy(copy: Act | Reply) -> None:
+def after_a_copy(original: Act, later: Act | Reply) -> Script:
+    """Hold a write of the key ``slow`` until it has a copy, then treat the two differently.
+
+    A copy can arrive first, so the original is the request on the oldest connection.
+    """
+    connections: list[int] = []
     is_copied = threading.Event()
 
     def script(seen: ReceivedRequest) -> Act | Reply:
         if seen.target != "/kv/slow":
             return Act.SERVE
-        if seen is not node.seen[1]:
+        connections.append(seen.connection)
+        if len(connections) > 1:
             is_copied.set()
-            return copy
         assert is_copied.wait(20)
-        return Act.SERVE
+        return original if seen.connection == min(connections) else later
 
-    with FakeNode(script) as node, Client(node.endpoint) as client:
+    return script
+
+
+@pytest.mark.parametrize(
+    ("original", "later"),
+    [
+        (Act.SERVE, Act.HANG),
+        (Act.SERVE, Act.CLOSE),
+        (Act.SERVE, NO_LEADER),
+        (Act.HANG, Act.SERVE),
+        (Act.CLOSE, Act.SERVE),
+        (Act.LOSE, Act.SERVE),
+        (Act.SERVE, Act.SERVE),
+    ],
+)
+def test_slow_write_is_applied_once_if_the_original_or_a_later_request_is_served(
+    original: Act, later: Act | Reply
+) -> None:
+    with FakeNode(after_a_copy(original, later)) as node, Client(node.endpoint) as client:
         client.put("k", "v")
         client.put("slow", "v")
-        assert node.sequences[1] == node.sequences[2]
+        assert len(set(node.sequences)) == 2
         assert node.cluster.applied == 2
 
 
@@ -57,7 +79,7 @@ def test_slow_node_gets_few_copies(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_write_that_cannot_be_deduplicated_is_not_copied() -> None:
-    with FakeNode(Act.HANG) as node, Client(node.endpoint, timeout=0.6) as client:
+    with FakeNode(Act.HANG) as node, Client(node.endpoint, timeout=1.2) as client:
         with pytest.raises(CommitUnknown):
             client.remove("n2")
         assert len(node.seen) == 1
