@@ -110,7 +110,10 @@ class Supervisor:
                     f"background is stopped: {run.leftovers}{advice}"
                 )
             if run.killed and role.enforces_grace:
-                self._reporter.warning(f"sent SIGKILL to what did not stop in time: {run.killed}")
+                advice = "; if it needs more time, raise --grace" if role.is_server else ""
+                self._reporter.warning(
+                    f"sent SIGKILL to what did not stop in time: {run.killed}{advice}"
+                )
             on_exit(run)
 
         with self._lock:
