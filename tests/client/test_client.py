@@ -66,6 +66,7 @@ def test_interim_responses_are_skipped() -> None:
         assert client.get("k") == b"v"
 
 
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_calls_reuse_one_connection() -> None:
     with FakeNode() as node, Client(node.endpoint) as client:
         for _ in range(3):
@@ -291,7 +292,7 @@ def test_hanging_address_leaves_time_for_the_next_one(
     hanging_address: tuple[str, int], closed_endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For example, a host name may have an unroutable IPv6 address."""
-    with FakeNode(Reply(200, b"v")) as node, Client("name:1", timeout=1) as client:
+    with FakeNode(Reply(200, b"v")) as node, Client("name:1", timeout=3) as client:
         addresses = [split_address(each) for each in (closed_endpoint, node.endpoint)]
         _resolve_all_names_to(monkeypatch, hanging_address, *addresses)
         assert client.get("k") == b"v"
@@ -300,6 +301,7 @@ def test_hanging_address_leaves_time_for_the_next_one(
 # --------------------------------------------------------------------- responses
 
 
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_closed_idle_connection_is_not_reused() -> None:
     """Otherwise the first write after a node's restart would have an unknown outcome."""
     closing = Reply(200, b"v")

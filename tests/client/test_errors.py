@@ -48,6 +48,7 @@ def test_connection_broken_is_a_kind_of_unreachable(closed_endpoint):
 
 
 @pytest.mark.parametrize("reply", [Act.SERVE, problem(403, "forbidden"), Reply(502)])
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_any_response_shows_that_an_endpoint_works(reply):
     with FakeNode(lambda _: reply) as node, Client(node.endpoint) as client:
         assert client.ping(node.endpoint) is True

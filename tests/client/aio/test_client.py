@@ -123,6 +123,7 @@ def test_a_late_event_loop_keeps_an_established_connection() -> None:
             assert accepted.recv(1) == b""
 
 
+@pytest.mark.usefixtures("long_discovery_timeout")
 def test_client_can_be_used_from_successive_event_loops() -> None:
     with FakeNode() as node:
         client = Client(node.endpoint)
@@ -130,8 +131,7 @@ def test_client_can_be_used_from_successive_event_loops() -> None:
             asyncio.run(client.put("k", str(number)))
         assert asyncio.run(client.get("k")) == b"2"
         asyncio.run(client.close())
-        # After the first write the client fetches the members, and reconnects if that is slow.
-        assert len({seen.connection for seen in node.seen[1:]}) == 1
+        assert {seen.connection for seen in node.seen} == {0}
 
 
 def test_closing_a_watch_from_another_task_ends_the_iteration() -> None:

@@ -307,14 +307,12 @@ def test_discovery_replaces_removed_members() -> None:
         ]
 
 
-def test_new_cluster_id_at_a_configured_endpoint_resets_the_members() -> None:
+def test_new_cluster_id_at_a_configured_endpoint_resets_the_members(closed_endpoint: str) -> None:
     cluster = FakeCluster()
-    with (
-        FakeNode(cluster=cluster) as configured,
-        FakeNode(cluster=cluster, node_id="n2"),
-        Client(configured.endpoint) as client,
-    ):
+    cluster.addresses["n2"] = closed_endpoint
+    with FakeNode(cluster=cluster) as configured, Client(configured.endpoint) as client:
         client.put("k", b"1")
+        assert closed_endpoint in client._operations._caller._endpoints.all()
         cluster.cluster_id = "c2"
         cluster.sessions.clear()
         del cluster.addresses["n2"]
