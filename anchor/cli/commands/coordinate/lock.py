@@ -100,8 +100,11 @@ class _Holder:
             command = command._replace(grace_seconds=min(command.grace_seconds, held.grace_seconds))
             deadline = clock() + held.grace_seconds
             with self.supervisor.start(command, lambda _: self._woken.set(), deadline) as running:
-                self._was_lost = not self._hold(running, held, deadline)
-                if self._was_lost:
+                is_held = self._hold(running, held, deadline)
+                # A loss that affects only its leftovers must not fail or repeat the command.
+                has_finished = running.has_exited and running.exit_code != -signal.SIGKILL
+                self._was_lost = not (is_held or has_finished)
+                if not is_held:
                     self._terminate(running, held)
         return shell_exit_code(running.exit_code) or (ERROR if self._was_lost else 0)
 

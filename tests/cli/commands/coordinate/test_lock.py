@@ -133,6 +133,27 @@ def test_lost_lock_kills_a_process_group_that_ignores_sigterm(
         assert not any(is_running(int(each)) for each in running_pids)
 
 
+@pytest.mark.parametrize(
+    ("subcommand", "ending", "rest"),
+    [("lock", "exit", b""), ("elect", "exit", b""), ("elect", "kill -9 $$", b"again\n")],
+)
+def test_a_loss_of_the_lock_does_not_count_once_the_command_has_finished(
+    endpoint: str, tmp_path: Path, subcommand: str, ending: str, rest: bytes
+) -> None:
+    """SIGKILL is not a finish, because the reaper sends it when the lock is about to expire."""
+    name = tmp_path.name
+    once = f"mkdir {tmp_path}/ran 2>&- || exec echo again"
+    program = f"{once}; trap '' TERM; sleep 60 >&- 2>&- & echo $!; {ending}"
+    arguments = subcommand, name, "--ttl", "6s", "--endpoints", endpoint, "--"
+    with start(*arguments, "sh", "-c", program) as process, Client(endpoint) as client:
+        leftover = int(process.stdout.readline())
+        assert b"in the background is stopped" in process.stdout.readline()
+        client.delete_prefix(f"{name}/")
+        assert b"lock lost" in process.stdout.readline()
+        os.kill(leftover, signal.SIGKILL)
+        assert (process.stdout.read(), process.wait(30)) == (rest, 0)
+
+
 def test_elect_survives_an_outage_but_fails_if_the_cluster_is_unreachable_at_start(
     cluster: Cluster, endpoint: str
 ) -> None:
@@ -233,3 +254,18 @@ def test_elect_restarts_its_command_after_regaining_leadership(
         go.write_text("4\n")
         assert process.wait(30) == 4
         assert client.election("lead").leader() is None
+
+
+def test_elect_restarts_a_command_that_was_killed_while_elect_was_paused(endpoint: str) -> None:
+    arguments = "elect", "paused", "--ttl", "3s", "--endpoints", endpoint, "--"
+    with start(*arguments, "sh", "-c", "echo $$; exec sleep 60") as process:
+        first = int(process.stdout.readline())
+        process.send_signal(signal.SIGSTOP)
+        try:
+            eventually("the command is killed", lambda: not is_running(first))
+        finally:
+            process.send_signal(signal.SIGCONT)
+        assert b"lock lost" in process.stdout.readline()
+        assert int(process.stdout.readline()) != first
+        process.terminate()
+        assert process.wait(30) == 128 + signal.SIGTERM
