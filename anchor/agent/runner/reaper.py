@@ -305,17 +305,19 @@ def _supervise(  # noqa: C901, PLR0912 - one event loop
 ) -> bool:
     """Follow the owner's requests. Return True if the run is over, False if it must be killed."""
     exits = _watch_exits()
-    flush_end, grace_end, terminated_at, received = NEVER, NEVER, -NEVER, b""
+    exited_at = flush_end = grace_end = NEVER
+    terminated_at, received = -NEVER, b""
     while run.reap() and not (keeps_daemons and run.exit_code is not None):
         now = time.clock_gettime(_CLOCK)
-        if run.exit_code is not None and grace_end == NEVER:
+        if run.exit_code is not None and exited_at == NEVER:
             _write(channel, b"exited %d\n" % run.exit_code)
+            exited_at = now
             flush_end = now + min(_FLUSH_SECONDS, grace_seconds / 10)
             grace_end = flush_end + grace_seconds
         if now >= flush_end:
             flush_end = NEVER
             _write(channel, b"leftovers %b\n" % run.names())
-            if now > terminated_at + grace_seconds:  # a second SIGTERM could abort a cleanup
+            if exited_at > terminated_at + grace_seconds:  # a second SIGTERM could abort a cleanup
                 run.signal(signal.SIGTERM)
         while _signals_for_run:
             keeps_daemons = False
@@ -323,7 +325,7 @@ def _supervise(  # noqa: C901, PLR0912 - one event loop
         if now >= min(deadline, grace_end):
             return False
         # The timeout of select does not count the time for which the host is suspended.
-        seconds = min(deadline - now, flush_end - now, 1.0 if grace_end == NEVER else _POLL_SECONDS)
+        seconds = min(deadline - now, flush_end - now, 1.0 if exited_at == NEVER else _POLL_SECONDS)
         ready = select.select([channel, exits], [], [], seconds)[0]
         now = time.clock_gettime(_CLOCK)
         if exits in ready:
