@@ -29,6 +29,7 @@ _INTERRUPT_SECONDS = 0.01
 _LIKELY_STOP_SECONDS, _UNLIKELY_STOP_SECONDS = 1.0, 0.25
 _SCRIPT_SECONDS = 0.5  # for a script to act on SIGTERM, before its foreground command gets it
 _POLL_SECONDS = 0.1
+_GRACE_ADVICE = "; raise --grace if the server is slow, or end its start script with 'exec SERVER'"
 
 
 class Role(NamedTuple):
@@ -110,7 +111,7 @@ class Supervisor:
                     f"background is stopped: {run.leftovers}{advice}"
                 )
             if run.killed and role.enforces_grace:
-                advice = "; if it needs more time, raise --grace" if role.is_server else ""
+                advice = _GRACE_ADVICE if role.is_server else ""
                 self._reporter.warning(
                     f"sent SIGKILL to what did not stop in time: {run.killed}{advice}"
                 )

@@ -119,8 +119,8 @@ def test_the_grace_period_holds_although_the_signal_is_repeated(start, name, num
     eventually("it is killed", lambda: process.send_signal(number) or process.poll())
     assert process.returncode == 128 + signal.SIGKILL
     assert not is_running(worker)
-    warning = b"sent SIGKILL to what did not stop in time: sh; if it needs more time, raise --grace"
-    assert process.stderr.read().count(warning + b"\n") == 1
+    warning = b"sent SIGKILL to what did not stop in time: sh; raise --grace if the server is slow"
+    assert process.stderr.read().count(warning) == 1
 
 
 @pytest.mark.parametrize("name", [name for name, row in TABLE.items() if row.is_wrapper])
