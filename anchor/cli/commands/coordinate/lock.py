@@ -100,12 +100,7 @@ class _Holder:
             command = command._replace(grace_seconds=min(command.grace_seconds, held.grace_seconds))
             deadline = clock() + held.grace_seconds
             with self.supervisor.start(command, lambda _: self._woken.set(), deadline) as running:
-                is_held = self._hold(running, held, deadline)
-                # A loss that affects only its leftovers must not fail or repeat the command.
-                has_finished = running.has_exited and running.exit_code != -signal.SIGKILL
-                self._was_lost = not (is_held or has_finished)
-                if not is_held:
-                    self._terminate(running, held)
+                self._was_lost = not self._hold(running, held, deadline)
         return shell_exit_code(running.exit_code) or (ERROR if self._was_lost else 0)
 
     def run_while_leader(self) -> int:
@@ -152,16 +147,25 @@ class _Holder:
         return lock_handle
 
     def _hold(self, running: Run, held: Lock, deadline: float) -> bool:
-        """Postpone the run's deadline until it ends. Return False if the lock is lost first."""
-        while not running.has_ended:
+        """Postpone the run's deadline until it ends, or terminate it if the lock is lost.
+
+        Return whether the command's exit was seen while the lock was held. A later loss affects
+        only its leftovers, and must not fail or repeat the command.
+        """
+        has_finished = False
+        while True:
+            # These are read first, because this process may be paused at any point.
+            has_ended, has_exited = running.has_ended, running.has_exited
             if held.lost or clock() >= deadline:
-                return False
+                self._terminate(running, held)
+                return has_finished
+            if has_ended:
+                return True
+            has_finished = has_exited
             deadline = clock() + held.grace_seconds
             running.set_deadline(deadline)
             self._woken.wait(max(held.seconds_left / 4, _MIN_CHECK_SECONDS))
             self._woken.clear()
-        # It may have been killed while this process was paused.
-        return clock() < deadline or running.exit_code != -signal.SIGKILL
 
     def _terminate(self, running: Run, held: Lock) -> None:
         rejection = internal.rejection_of(held)

@@ -133,25 +133,42 @@ def test_lost_lock_kills_a_process_group_that_ignores_sigterm(
         assert not any(is_running(int(each)) for each in running_pids)
 
 
-@pytest.mark.parametrize(
-    ("subcommand", "ending", "rest"),
-    [("lock", "exit", b""), ("elect", "exit", b""), ("elect", "kill -9 $$", b"again\n")],
-)
+@pytest.mark.parametrize("subcommand", ["lock", "elect"])
 def test_a_loss_of_the_lock_does_not_count_once_the_command_has_finished(
-    endpoint: str, tmp_path: Path, subcommand: str, ending: str, rest: bytes
+    endpoint: str, subcommand: str
 ) -> None:
-    """SIGKILL is not a finish, because the reaper sends it when the lock is about to expire."""
-    name = tmp_path.name
-    once = f"mkdir {tmp_path}/ran 2>&- || exec echo again"
-    program = f"{once}; trap '' TERM; sleep 60 >&- 2>&- & echo $!; {ending}"
+    name = f"finished-{subcommand}"
+    program = "trap '' TERM; sleep 60 >&- 2>&- & echo $!"
     arguments = subcommand, name, "--ttl", "6s", "--endpoints", endpoint, "--"
     with start(*arguments, "sh", "-c", program) as process, Client(endpoint) as client:
         leftover = int(process.stdout.readline())
         assert b"in the background is stopped" in process.stdout.readline()
         client.delete_prefix(f"{name}/")
         assert b"lock lost" in process.stdout.readline()
-        os.kill(leftover, signal.SIGKILL)
-        assert (process.stdout.read(), process.wait(30)) == (rest, 0)
+        assert (process.stdout.read(), process.wait(30)) == (b"", 0)
+        assert not is_running(leftover)
+
+
+def test_a_command_that_finishes_after_the_lock_has_expired_fails(
+    endpoint: str, tmp_path: Path
+) -> None:
+    """The host is suspended, and the command is the first to run again."""
+    os.mkfifo(go := tmp_path / "go")
+    program = f"sleep 60 & echo $$ $PPID; read line < {go}"
+    arguments = "lock", "late", "--ttl", "3s", "--endpoints", endpoint, "--"
+    with start(*arguments, "sh", "-c", program) as process, Client(endpoint) as client:
+        command, reaper = map(int, process.stdout.readline().split())
+        try:
+            os.kill(reaper, signal.SIGSTOP)
+            process.send_signal(signal.SIGSTOP)
+            with client.lock("late", wait=30):
+                go.write_text("\n")
+            eventually("the command has exited", lambda: not is_running(command))
+        finally:
+            os.kill(reaper, signal.SIGCONT)
+            process.send_signal(signal.SIGCONT)
+        assert b"lock lost" in process.stdout.read()
+        assert process.wait(30) == 1
 
 
 def test_elect_survives_an_outage_but_fails_if_the_cluster_is_unreachable_at_start(
