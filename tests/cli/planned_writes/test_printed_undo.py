@@ -7,6 +7,7 @@ import shlex
 import signal
 import subprocess
 import threading
+from concurrent.futures import Future
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count
@@ -138,9 +139,10 @@ def start(proxy, command, *more):
     indirect=["command"],
 )
 def test_batch_in_flight_at_a_signal_is_taken_back(anchor, client, app, proxy, command, number):
-    expected = state(client, app)
-    proxy.before_batch = lambda _: process.send_signal(number)
+    expected, started = state(client, app), Future()
+    proxy.before_batch = lambda _: started.result(60).send_signal(number)
     with start(proxy, command) as process:
+        started.set_result(process)
         errors = process.communicate(timeout=60)[1]
     assert process.returncode == (130 if number == signal.SIGINT else -number)
     assert next(proxy.numbers) == 1
@@ -162,13 +164,16 @@ def test_batch_whose_response_is_lost_is_taken_back(anchor, client, app, proxy, 
 
 
 def test_signal_does_not_wait_for_a_batch_that_hangs(anchor, client, app, proxy, tmp_path):
-    has_ended = threading.Event()
-    proxy.before_batch = lambda _: (process.send_signal(signal.SIGINT), has_ended.wait(60))
-    proxy.first_lost = 0
+    started, has_ended = Future(), threading.Event()
+
+    def interrupt_and_hang(_):
+        started.result(60).send_signal(signal.SIGINT)
+        has_ended.wait(60)
+
+    proxy.before_batch, proxy.first_lost = interrupt_and_hang, 0
     file = write_lines(tmp_path / "f", [(f"{app}a", "1")])
-    with (
-        start(proxy, ["import", file], "--timeout=1h") as process,
-    ):
+    with start(proxy, ["import", file], "--timeout=1h") as process:
+        started.set_result(process)
         errors = process.communicate(timeout=50)[1]
         assert "Nothing to undo" in anchor(*printed_undo(errors), "--yes").out
         has_ended.set()

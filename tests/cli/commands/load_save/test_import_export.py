@@ -6,6 +6,7 @@ import json
 import signal
 import subprocess
 import time
+from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
@@ -159,16 +160,18 @@ def test_interrupted_import_reports_its_progress(tmp_path: Path) -> None:
 def test_interrupt_sets_the_exit_code_although_the_batch_fails(tmp_path, failure):
     file = tmp_path / "lines"
     file.write_bytes(LINES)
+    started = Future()
 
     def respond(seen):
         if seen.target.startswith("/revision"):
             return Reply(200, b'{"revision": 6}')
-        importing.send_signal(signal.SIGINT)
+        started.result(60).send_signal(signal.SIGINT)
         return failure
 
     with FakeNode(respond) as node:
         command = [*COMMAND, "import", str(file), "--allow-plain", "--endpoints", node.endpoint]
         with subprocess.Popen(command, stderr=subprocess.PIPE, env=environment()) as importing:
+            started.set_result(importing)
             _, message = importing.communicate()
     assert "possibly some of the next 10;" in message.decode()
     assert importing.returncode == 130
