@@ -33,6 +33,8 @@ class _Handler(BaseHTTPRequestHandler):
         is_batch = "X-Message" in self.headers
         number = next(self.server.numbers) if is_batch else None
         if is_batch:
+            identity = self.headers["Idempotency-Key"], self.headers["X-Sequence"], self.path, body
+            self.server.batches.add(identity)  # The copy of a slow batch does not count.
             self.server.before_batch(number)
             if self.server.rejects_batches:
                 self.headers.replace_header("X-Message", "%FF")
@@ -61,6 +63,7 @@ def proxy(endpoint):
     with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
         server.node, server.numbers, server.first_lost = endpoint, count(), 10**9
         server.before_batch, server.rejects_batches = lambda _: None, False
+        server.batches = set()
         server.endpoint = f"127.0.0.1:{server.server_port}"
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
@@ -145,7 +148,7 @@ def test_batch_in_flight_at_a_signal_is_taken_back(anchor, client, app, proxy, c
         started.set_result(process)
         errors = process.communicate(timeout=60)[1]
     assert process.returncode == (130 if number == signal.SIGINT else -number)
-    assert next(proxy.numbers) == 1
+    assert len(proxy.batches) == 1
     eventually("the batch is applied", lambda: state(client, app) != expected)
     client.put(f"{app}000", "theirs")
     assert anchor(*printed_undo(errors), "--yes").code == 0
